@@ -81,7 +81,7 @@ func readCases(t testing.TB, name string) []corpusCase {
 
 // replay returns the result of `bizra hook test` for a case. Most cases leave out the fields of an event that change no
 // decision.
-func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (answer hook.Replayed) {
+func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (result hook.Replayed) {
 	t.Helper()
 	line, _ := json.Marshal(map[string]any{"files": c.Files, "event": map[string]any{
 		"hook_event_name": "PreToolUse",
@@ -92,11 +92,11 @@ func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (answer h
 		"tool_input":      c.Event.Input,
 	}})
 
-	err := hook.Replay(evaluator, bytes.NewReader(line), func(r hook.Replayed) error { answer = r; return nil })
-	if err != nil || answer.Problem != "" {
-		t.Fatalf("case %s cannot be read: %s %v", c.ID, answer.Problem, err)
+	err := hook.Replay(evaluator, bytes.NewReader(line), func(r hook.Replayed) error { result = r; return nil })
+	if err != nil || result.Problem != "" {
+		t.Fatalf("case %s cannot be read: %s %v", c.ID, result.Problem, err)
 	}
-	return answer
+	return result
 }
 
 // TestCorpus_MeetsAccuracy checks that the share of correct verdicts does not fall below the measured one. cases.jsonl

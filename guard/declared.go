@@ -14,15 +14,15 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// effectOf returns the effect for a value of [effect.Declaration.Does].
-func effectOf(does string) effect.Effect {
+// declaredEffect returns the effect for a value of [effect.Declaration.Does].
+func declaredEffect(does string) effect.Effect {
 	declared, _ := (&effect.Declaration{Does: does}).Effect(false)
 	return declared
 }
 
-// only returns an argument's value. It returns nil if another argument differs only in case, because a tool may read
+// unambiguousValue returns an argument's value. It returns nil if another argument differs only in case, because a tool may read
 // that one.
-func (in input) only(name string) any {
+func (in input) unambiguousValue(name string) any {
 	for other := range in {
 		if other != name && strings.EqualFold(other, name) {
 			return nil
@@ -37,7 +37,7 @@ func IsDryRun(declared *effect.Declaration, arguments map[string]any) bool {
 		return false
 	}
 	for name, kind := range declared.Arguments {
-		if kind == "dry_run" && input(arguments).only(name) == true {
+		if kind == "dry_run" && input(arguments).unambiguousValue(name) == true {
 			return true
 		}
 	}
@@ -56,8 +56,8 @@ func declaredVerb(d *effect.Declaration, in input) string {
 	}
 }
 
-// addDeclared adds the effect of a call's declaration, and those of its annotations.
-func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
+// addDeclaredEffects adds the effect of a call's declaration, and those of its annotations.
+func addDeclaredEffects(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	add := func(f Finding) {
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
 			found = append(found, f)
@@ -65,23 +65,23 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	}
 
 	if declared, ok := call.Declared.Effect(IsDryRun(call.Declared, call.Input)); ok {
-		t := &tool{in: input{}, declared: true}
+		t := &tool{in: input{}, isDeclared: true}
 		t.in.collect("", call.Input, 0)
-		text := call.Tool + " " + t.places()
+		text := call.Tool + " " + t.placeArguments()
 		declared.Labels = matcher.Text(text)
-		add(Finding{Effect: declared, Part: part(text)})
+		add(Finding{Effect: declared, Part: displayPart(text)})
 	}
 
 	if call.Destroys && declaredVerb(call.Declared, call.Input) == "" && !changesNamedFile(call) {
-		destroys := effectOf("deletes")
+		destroys := declaredEffect("deletes")
 		destroys.Labels = matcher.Text(call.Tool)
-		add(Finding{Effect: destroys, Part: part(call.Tool), Advice: destructiveAdvice})
+		add(Finding{Effect: destroys, Part: displayPart(call.Tool), Advice: destructiveAdvice})
 	}
 
 	// The annotation adds nothing if there is evidence of a change already.
 	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownNoun && !f.IsGuess() }
 	if call.Writes && !slices.ContainsFunc(found, isChange) {
-		add(Finding{Effect: effectOf("changes"), Part: part(call.Tool)})
+		add(Finding{Effect: declaredEffect("changes"), Part: displayPart(call.Tool)})
 	}
 	return found
 }
@@ -94,7 +94,7 @@ const destructiveAdvice = "The server marks this tool as destructive. " +
 // because an agent can add a path to any call.
 func changesNamedFile(call Call) bool {
 	in := input(call.Input)
-	switch _, name := split(call.Tool); strings.ToLower(strings.ReplaceAll(name, "_", "")) {
+	switch _, name := splitToolName(call.Tool); strings.ToLower(strings.ReplaceAll(name, "_", "")) {
 	case "writefile", "editfile", "createfile":
 		return in.text(pathNames...) != ""
 	case "movefile":
@@ -107,8 +107,8 @@ func changesNamedFile(call Call) bool {
 // clicks.
 var nameHints = lexicon.List("name-hints")
 
-// forgetName leaves only the arguments to say what a tool does.
-func (t *tool) forgetName() {
+// ignoreName leaves only the arguments to say what a tool does.
+func (t *tool) ignoreName() {
 	reading := act.Parse(t.name).Verb == "read"
 	t.name = ""
 	if reading {
@@ -117,14 +117,14 @@ func (t *tool) forgetName() {
 	t.words = slices.DeleteFunc(t.words, func(w string) bool {
 		return !match.In(w, nameHints...) && !match.In(w, readingVerbs...)
 	})
-	t.text = t.server + " " + t.places()
+	t.subject = t.server + " " + t.placeArguments()
 }
 
-// places returns the arguments that may say where a tool acts. For a declared tool, these are only addresses and the
+// placeArguments returns the arguments that may say where a tool acts. For a declared tool, these are only addresses and the
 // arguments that are named after a place: the id prod-1042 is no host. For another tool, any name may be one.
-func (t *tool) places() string {
-	if !t.declared {
-		return t.named()
+func (t *tool) placeArguments() string {
+	if !t.isDeclared {
+		return t.shortArguments()
 	}
 
 	kept := &tool{in: input{}}
@@ -133,19 +133,19 @@ func (t *tool) places() string {
 			kept.in[key] = value
 		}
 	}
-	return kept.named()
+	return kept.shortArguments()
 }
 
 // namesPlace reports whether an argument is named after a host, an environment, or a thing such as a cluster.
 func namesPlace(key string) bool {
 	words := act.Words(key)
 	return match.Any(words, hostKeys...) || match.Any(words, "env", "target", "context") ||
-		act.Operation{Verb: "change"}.On(key).Thing == "main"
+		act.Operation{Verb: "change"}.WithNounFrom(key).Thing == "main"
 }
 
 // followDeclared examines the arguments that a declaration names, at any depth and in any case of their letters.
 func followDeclared(sh *shell.Shell, call Call) {
-	server, name := split(call.Tool)
+	server, name := splitToolName(call.Tool)
 	t := &tool{
 		Shell:       sh,
 		server:      server,
@@ -157,7 +157,7 @@ func followDeclared(sh *shell.Shell, call Call) {
 
 	for _, argument := range slices.Sorted(maps.Keys(call.Declared.Arguments)) {
 		kind := call.Declared.Arguments[argument]
-		values := textsOf(call.Input, argument, false)
+		values := stringsUnder(call.Input, argument, false)
 
 		// A list may be the words of one command, or several commands.
 		if kind == "command" && len(values) > 1 {
@@ -165,25 +165,25 @@ func followDeclared(sh *shell.Shell, call Call) {
 		}
 
 		for _, v := range values {
-			sh.Name(name + " " + v)
+			sh.SetPart(name + " " + v)
 			switch kind {
 			case "sql":
-				t.statements("psql", v)
+				t.followStatements("psql", v)
 			case "command":
-				run(sh, input{"command": v}, false)
+				followShellCommand(sh, input{"command": v}, false)
 			case "code":
-				t.program(v)
+				t.followCode(v)
 			case "url":
-				t.request(v)
+				t.followRequest(v)
 			case "path":
-				t.declaredPath(sh.Abs(v, sh.Dir), call.Declared.Does)
+				t.followDeclaredPath(sh.Abs(v, sh.Dir), call.Declared.Does)
 			}
 		}
 	}
 }
 
-// textsOf returns all strings under the fields with a name. within says that the value is under one.
-func textsOf(value any, name string, within bool) (texts []string) {
+// stringsUnder returns all strings under the fields with a name. within says that the value is under one.
+func stringsUnder(value any, name string, within bool) (texts []string) {
 	switch v := value.(type) {
 	case string:
 		if within && v != "" {
@@ -191,19 +191,19 @@ func textsOf(value any, name string, within bool) (texts []string) {
 		}
 	case []any:
 		for _, x := range v {
-			texts = append(texts, textsOf(x, name, within)...)
+			texts = append(texts, stringsUnder(x, name, within)...)
 		}
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			texts = append(texts, textsOf(v[key], name, within || strings.EqualFold(key, name))...)
+			texts = append(texts, stringsUnder(v[key], name, within || strings.EqualFold(key, name))...)
 		}
 	}
 	return texts
 }
 
-// declaredPath examines a file that a tool works on. If neither the declaration nor the name says how, it may read and
+// followDeclaredPath examines a file that a tool works on. If neither the declaration nor the name says how, it may read and
 // write it.
-func (t *tool) declaredPath(path, does string) {
+func (t *tool) followDeclaredPath(path, does string) {
 	if does == "" {
 		switch act.Parse(t.name).Verb {
 		case "read":
@@ -215,14 +215,14 @@ func (t *tool) declaredPath(path, does string) {
 
 	switch does {
 	case "deletes":
-		t.Like("rm", "-r", path)
+		t.FollowAs("rm", "-r", path)
 	case "messages", "grants":
-		t.Like("scp", path, "server:")
+		t.FollowAs("scp", path, "server:")
 	case "reads", "pays", "":
 		t.ReportShown(t.Read(path))
 	}
 
 	if does == "changes" || does == "" {
-		write(t.Shell, path, t.in.text(contentNames...))
+		followWrite(t.Shell, path, t.in.text(contentNames...))
 	}
 }

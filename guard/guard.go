@@ -157,11 +157,11 @@ func New(cfg Config) *Guard {
 	}
 }
 
-// everything is the effect of code that the guard cannot follow.
-var everything = effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}
+// unknownCode is the effect of code that the guard cannot follow.
+var unknownCode = effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}
 
 // UnknownCode returns the effect of a call that cannot be followed.
-func UnknownCode() effect.Effect { return everything }
+func UnknownCode() effect.Effect { return unknownCode }
 
 // Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run
 // unknown code".
@@ -169,12 +169,12 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 	// This is the last resort. A panic while the call is followed ends only one statement; see [shell.Shell.Isolate].
 	defer func() {
 		if recover() != nil {
-			found = []Finding{{Effect: everything, Part: panickedPart}}
+			found = []Finding{{Effect: unknownCode, Part: panickedPart}}
 		}
 	}()
 
 	if call.Budget.isSpent() {
-		return []Finding{{Effect: everything}}
+		return []Finding{{Effect: unknownCode}}
 	}
 	if call.Project == "" {
 		call.Project = call.Dir
@@ -187,7 +187,7 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 
 	var all []shell.Finding
 	var matcher *label.Matcher
-	inputs, complete := readings(call.Tool, call.Input)
+	inputs, complete := interpretations(call.Tool, call.Input)
 	if !complete {
 		all = append(all, shell.Unfollowed(call.Tool, "its arguments have too many possible interpretations"))
 	}
@@ -199,18 +199,18 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		}
 
 		for _, dir := range append([]string{call.Dir}, call.Bases...) {
-			reading := call
-			reading.Input = in
-			reading.Dir = dir
-			s := g.follow(reading, false)
+			variant := call
+			variant.Input = in
+			variant.Dir = dir
+			s := g.followInNewShell(variant, false)
 			if matcher == nil {
 				matcher = label.New(g.labels, s.Map, s.Disk)
 			}
 
-			all = append(all, labeled(s, matcher)...)
+			all = append(all, labelFindings(s, matcher)...)
 			if s.Branched {
-				cautious := g.follow(reading, true)
-				all = append(all, labeled(cautious, matcher)...)
+				cautious := g.followInNewShell(variant, true)
+				all = append(all, labelFindings(cautious, matcher)...)
 			}
 		}
 	}
@@ -224,13 +224,13 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		all = append(all, shell.Unfollowed("", err.Error()))
 	}
 
-	found = withoutNeedlessGuesses(addDeclared(call, g.distinct(all), matcher))
+	found = dropRedundantGuesses(addDeclaredEffects(call, g.deduplicate(all), matcher))
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }
 
-// distinct keeps the first of several findings with the same effect.
-func (g *Guard) distinct(all []shell.Finding) (found []Finding) {
+// deduplicate keeps the first of several findings with the same effect.
+func (g *Guard) deduplicate(all []shell.Finding) (found []Finding) {
 	for _, f := range all {
 		if g.effectsOnly {
 			f.Part = ""
@@ -238,7 +238,7 @@ func (g *Guard) distinct(all []shell.Finding) (found []Finding) {
 
 		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
 		if at < 0 {
-			found = append(found, Finding{Effect: f.Effect, Part: part(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
+			found = append(found, Finding{Effect: f.Effect, Part: displayPart(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
 		} else if f.Unplaced {
 			found[at].unplaced = true
 		}
@@ -247,8 +247,8 @@ func (g *Guard) distinct(all []shell.Finding) (found []Finding) {
 	return found
 }
 
-// withoutNeedlessGuesses drops each guess of an effect for which there is evidence too.
-func withoutNeedlessGuesses(found []Finding) []Finding {
+// dropRedundantGuesses drops each guess of an effect for which there is evidence too.
+func dropRedundantGuesses(found []Finding) []Finding {
 	certain := map[effect.Effect]int{}
 	for i, f := range found {
 		if !f.IsGuess() {
@@ -279,34 +279,34 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 	return unplaced
 }
 
-// follow follows a call in a new shell, see [shell.Call.Cautious].
-func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
+// followInNewShell follows a call in a new shell, see [shell.Call.Cautious].
+func (g *Guard) followInNewShell(call Call, cautious bool) *shell.Shell {
 	home := paths.Unix(call.Home)
 	project := paths.Unix(call.Project)
 	dir := paths.Unix(call.Dir)
-	d := call.disk.Fresh()
+	files := call.disk.Fresh()
 
 	for _, p := range []*string{&home, &project, &dir} { // the home itself may be a link
-		if target, ok := d.Resolve(*p + "/."); ok {
+		if target, ok := files.Resolve(*p + "/."); ok {
 			*p = target
 		}
 	}
 
 	places := paths.New(home, project)
 	own := cmp.Or(paths.Unix(call.Own), home+"/.bizra")
-	d.Avoid(own+"/calls.db", own+"/calls.db-shm")
+	files.Avoid(own+"/calls.db", own+"/calls.db-shm")
 	places.AddOwn(own)
-	if target, ok := d.Resolve(own + "/."); ok {
+	if target, ok := files.Resolve(own + "/."); ok {
 		places.AddOwn(target)
 	}
 
 	dev := home + "/.bizra-dev"
 	places.AddDev(dev)
-	if target, ok := d.Resolve(dev + "/."); ok {
+	if target, ok := files.Resolve(dev + "/."); ok {
 		places.AddDev(target)
 	}
 
-	s := shell.New(places, dir, programs.Run, d)
+	s := shell.New(places, dir, programs.Run, files)
 	s.Cautious = cautious
 	s.OnWindows = paths.HasDrive(call.Project)
 	s.Granted = call.Granted
@@ -315,7 +315,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	s.Started = g.started
 	s.FalseAlarm = call.FalseAlarm
 	s.Limit(func() {
-		s.Isolate(func() { follow(s, call.Tool, call.Input, call.Declared) })
+		s.Isolate(func() { followTool(s, call.Tool, call.Input, call.Declared) })
 		if call.Declared != nil {
 			s.Isolate(func() { followDeclared(s, call) })
 		}
@@ -327,13 +327,13 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	traceAddresses(s)
 	if s.Panicked {
 		// It comes first, so that it is shown even if the call has other unknown code.
-		s.Findings = slices.Insert(s.Findings, 0, shell.Finding{Effect: everything, Part: panickedPart})
+		s.Findings = slices.Insert(s.Findings, 0, shell.Finding{Effect: unknownCode, Part: panickedPart})
 	}
 	return s
 }
 
-// part shortens a piece of a call for display: one line without credentials.
-func part(text string) string {
+// displayPart shortens a piece of a call for display: one line without credentials.
+func displayPart(text string) string {
 	if text == "" {
 		return ""
 	}
@@ -361,7 +361,7 @@ func Effects(findings []Finding) []effect.Effect {
 		all = mergeLabels(all)
 	}
 	if len(all) > effect.Max {
-		all = append(all[:effect.Max-1], everything)
+		all = append(all[:effect.Max-1], unknownCode)
 	}
 	return effect.Normalize(all)
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// labeled returns the findings of a shell with their labels, and those of its touches that get one.
-func labeled(script *shell.Shell, matcher *label.Matcher) []shell.Finding {
-	findings := script.Findings
+// labelFindings returns the findings of a shell with their labels, and those of its touches that get one.
+func labelFindings(sh *shell.Shell, matcher *label.Matcher) []shell.Finding {
+	findings := sh.Findings
 	reported := map[effect.Effect]effect.Labels{}
 	for i := range findings {
-		script.Spend(0)
+		sh.Spend(0)
 		f := &findings[i]
 		f.Labels = labelsOf(f, matcher)
 		if f.Guess {
@@ -25,15 +25,15 @@ func labeled(script *shell.Shell, matcher *label.Matcher) []shell.Finding {
 		reported[plain] = reported[plain].Union(f.Labels)
 	}
 
-	for _, touch := range script.Touches {
-		script.Spend(0)
+	for _, touch := range sh.Touches {
+		sh.Spend(0)
 		labels := labelsOf(&touch, matcher)
 		if labels == "" {
 			continue
 		}
 
 		// A touch says nothing new if findings of the same kind have its labels.
-		touch.Effect = script.Placed(touch)
+		touch.Effect = sh.PlacedEffect(touch)
 		if known := reported[touch.Effect]; known.Union(labels) != known || touch.Unplaced {
 			touch.Labels = labels
 			if touch.Guess {
@@ -42,14 +42,14 @@ func labeled(script *shell.Shell, matcher *label.Matcher) []shell.Finding {
 			findings = append(findings, touch)
 		}
 	}
-	return append(findings, unsearched(script, matcher)...)
+	return append(findings, guessUnsearchedLabels(sh, matcher)...)
 }
 
-// unsearched returns a guess with every label for each directory that was too large to search for labeled files.
-func unsearched(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding) {
+// guessUnsearchedLabels returns a guess with every label for each directory that was too large to search for labeled files.
+func guessUnsearchedLabels(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding) {
 	for _, f := range slices.Concat(s.Findings, s.Touches) {
 		if slices.ContainsFunc(f.Files, matcher.IsUnsearched) {
-			f.Effect = s.Placed(f)
+			f.Effect = s.PlacedEffect(f)
 			f.Labels = matcher.All().Union(effect.Guessed)
 			f.Advice = "The directory is too large to search for labeled files."
 			guesses = append(guesses, f)

@@ -126,12 +126,12 @@ func (s testProject) drawFileChange(t *rapid.T, file string) string {
 	file = strings.ReplaceAll(file, "/", drawOne(t, "/", "//", "/./"))
 
 	name := filepath.Base(string(s))
-	folder := drawOne(t, "", "./", "src/../", string(s)+"/", "~/"+name+"/", "../"+name+"/")
+	dir := drawOne(t, "", "./", "src/../", string(s)+"/", "~/"+name+"/", "../"+name+"/")
 	if isCommand := !strings.Contains(template, `{"`); isCommand && rapid.Bool().Draw(t, "cd") {
 		head, rest, _ := strings.Cut(file, "/")
-		return "cd " + folder + head + " && { " + strings.ReplaceAll(template, "FILE", "./"+rest) + "; }"
+		return "cd " + dir + head + " && { " + strings.ReplaceAll(template, "FILE", "./"+rest) + "; }"
 	}
-	return strings.ReplaceAll(template, "FILE", folder+file)
+	return strings.ReplaceAll(template, "FILE", dir+file)
 }
 
 func TestLabels_MatchEverySpellingOfTarget(t *testing.T) {

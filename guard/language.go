@@ -27,29 +27,29 @@ func languageNamed(name string) string {
 // languages returns the languages that the arguments and the name of the tool state. There are several only if they
 // disagree, because the tool may ignore an argument.
 func (t *tool) languages() []string {
-	if t.stated != nil {
-		return t.stated
+	if t.statedLanguages != nil {
+		return t.statedLanguages
 	}
 
-	t.stated = []string{}
+	t.statedLanguages = []string{}
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		if match.HasPrefix(strings.ToLower(key), "lang", "runtime", "interpreter", "kernel") {
-			t.stated = append(t.stated, languageNamed(t.in.text(key)))
+			t.statedLanguages = append(t.statedLanguages, languageNamed(t.in.text(key)))
 		}
 	}
 
-	if t.anyNameHas("jupyter", "notebook") && len(t.stated) == 0 {
-		t.stated = append(t.stated, "python")
+	if t.anyNameHas("jupyter", "notebook") && len(t.statedLanguages) == 0 {
+		t.statedLanguages = append(t.statedLanguages, "python")
 	}
 	for _, word := range slices.Concat(t.words, t.serverWords) {
 		if word != "node" { // more often a machine, or a part of a graph
-			t.stated = append(t.stated, code.Language(word))
+			t.statedLanguages = append(t.statedLanguages, code.Language(word))
 		}
 	}
 
-	slices.Sort(t.stated)
-	t.stated = slices.Clip(slices.DeleteFunc(slices.Compact(t.stated), func(lang string) bool { return lang == "" }))
-	return t.stated
+	slices.Sort(t.statedLanguages)
+	t.statedLanguages = slices.Clip(slices.DeleteFunc(slices.Compact(t.statedLanguages), func(lang string) bool { return lang == "" }))
+	return t.statedLanguages
 }
 
 // statesCode reports whether the call states a language other than shell.
@@ -57,15 +57,15 @@ func (t *tool) statesCode() bool {
 	return slices.ContainsFunc(t.languages(), func(lang string) bool { return lang != shellLanguage })
 }
 
-// readCode follows a program once in each stated language. Without one, it tries those that the text may be in.
-func (t *tool) readCode(text string, languages []string) {
-	if t.programs[text] {
+// followInLanguages follows a program once in each stated language. Without one, it tries those that the text may be in.
+func (t *tool) followInLanguages(text string, languages []string) {
+	if t.seenCode[text] {
 		return
 	}
-	if t.programs == nil {
-		t.programs = map[string]bool{}
+	if t.seenCode == nil {
+		t.seenCode = map[string]bool{}
 	}
-	t.programs[text] = true
+	t.seenCode[text] = true
 
 	languages = slices.DeleteFunc(slices.Clone(languages), func(lang string) bool { return lang == shellLanguage })
 	if len(languages) == 0 {
@@ -82,12 +82,12 @@ func (t *tool) readCode(text string, languages []string) {
 	}
 }
 
-// possibleScript reports what a program would do as a shell script, because a tool that takes a script may ignore the
+// followPossibleScript reports what a program would do as a shell script, because a tool that takes a script may ignore the
 // stated language. It leaves out unknown commands, since any program in another language is full of them.
-func (t *tool) possibleScript(text string) {
+func (t *tool) followPossibleScript(text string) {
 	for _, f := range t.Subshell(text) {
 		if f.Does != effect.Run || f.Where == effect.Remote {
-			t.Repeat(f)
+			t.ReportAgain(f)
 		}
 	}
 }

@@ -34,13 +34,13 @@ func followMemory(sh *shell.Shell, tool string, in input) bool {
 
 	text := ""
 	for name, value := range in {
-		if !isWord(name, "text scope replaces sources until query limit id") {
+		if !inList(name, "text scope replaces sources until query limit id") {
 			return false
 		}
 		text += fmt.Sprintln(value)
 	}
 
-	sh.Name(tool)
+	sh.SetPart(tool)
 	if secret.Contains(text) {
 		report(sh, effect.Send, effect.Secret, effect.Remote, true, MemoryServer)
 	} else if secret.HasPersonalID(text) {

@@ -11,7 +11,7 @@ import (
 // subject. It returns "" if it takes all arguments to describe the call, or if the tool could read them in different
 // ways. Secrets are not masked.
 func Subject(tool string, arguments map[string]any) (subject string, isCommand bool) {
-	inputs, complete := readings(tool, arguments)
+	inputs, complete := interpretations(tool, arguments)
 	subject, isCommand = subjectOf(tool, arguments)
 	for _, in := range inputs[1:] {
 		if other, _ := subjectOf(tool, in); other != subject || !complete {
@@ -23,7 +23,7 @@ func Subject(tool string, arguments map[string]any) (subject string, isCommand b
 
 // subjectOf returns the [Subject] of one reading of a call.
 func subjectOf(tool string, in input) (subject string, isCommand bool) {
-	server, name := split(tool)
+	server, name := splitToolName(tool)
 	argument := subjectNames[strings.ToLower(strings.ReplaceAll(name, "_", ""))]
 	switch kind := kindOf(tool, in); {
 	case kind == "shell":
@@ -38,7 +38,7 @@ func subjectOf(tool string, in input) (subject string, isCommand bool) {
 		}
 	case kind == "patch":
 		return patchedFiles(in.text(patchNames...)), false
-	case isWord(kind, "write editor edit multiedit read"):
+	case inList(kind, "write editor edit multiedit read"):
 		return in.text(pathNames...), false
 	case server == "" && argument != "":
 		return in.text(argument), false

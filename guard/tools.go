@@ -53,9 +53,9 @@ var (
 	commandNames = []string{"command", "cmd", "script", "line", "input", "chars", "code"}
 )
 
-// kinds lists the tools of Claude Code, Codex, Gemini CLI, Qwen Code, Copilot CLI and OpenCode by kind, in lower case
+// toolsByKind lists the tools of Claude Code, Codex, Gemini CLI, Qwen Code, Copilot CLI and OpenCode by kind, in lower case
 // and without "_".
-var kinds = map[string]string{
+var toolsByKind = map[string]string{
 	"shell": `bash shell runshellcommand execcommand localshell shellcommand powershell monitor writestdin writebash
 		unifiedexec containerexec executecommand runcommand runterminalcmd runinterminal terminal shellexec`,
 	"write":     "write writefile create createfile",
@@ -78,19 +78,19 @@ func kindOf(tool string, in input) string {
 		return "talk"
 	}
 
-	server, name := split(tool)
+	server, name := splitToolName(tool)
 	name = strings.ToLower(strings.ReplaceAll(name, "_", ""))
-	for kind, names := range kinds {
-		if !strings.Contains(names, name) || !isWord(name, names) {
+	for kind, names := range toolsByKind {
+		if !strings.Contains(names, name) || !inList(name, names) {
 			continue
 		}
 
 		readsPattern := kind == "read" && in["include"] != nil
-		if server == "" && (isWord(kind, "talk glob") || readsPattern) {
+		if server == "" && (inList(kind, "talk glob") || readsPattern) {
 			return kind
 		}
 
-		needsNoPath := isWord(kind, "shell patch grep webfetch")
+		needsNoPath := inList(kind, "shell patch grep webfetch")
 		if kind != "talk" && (needsNoPath || in.list(pathNames...) != nil) {
 			return kind
 		}
@@ -99,7 +99,7 @@ func kindOf(tool string, in input) string {
 	return ""
 }
 
-// argumentsOf returns the arguments that [follow] examines for a kind of tool, or that only have a file's text.
+// argumentsOf returns the arguments that [followTool] examines for a kind of tool, or that only have a file's text.
 func argumentsOf(kind string) []string {
 	switch kind {
 	case "shell":
@@ -116,28 +116,28 @@ func argumentsOf(kind string) []string {
 	})
 }
 
-// follow examines a call by the kind of its tool.
-func follow(sh *shell.Shell, tool string, in input, declared *effect.Declaration) {
+// followTool examines a call by the kind of its tool.
+func followTool(sh *shell.Shell, tool string, in input, declared *effect.Declaration) {
 	if followMemory(sh, tool, in) {
 		return
 	}
-	if dir := in.text(folderNames...); dir != "" {
+	if dir := in.text(dirNames...); dir != "" {
 		sh.Dir = sh.Abs(dir, sh.Dir)
 	}
 
-	server, name := split(tool)
+	server, name := splitToolName(tool)
 	kind := kindOf(tool, in)
 	does := declaredVerb(declared, in)
-	guess := does == ""
+	useName := does == ""
 
 	// A developer's own tool may have the name of a CLI's harmless one.
-	if declared != nil && isWord(kind, "talk glob") {
+	if declared != nil && inList(kind, "talk glob") {
 		kind = ""
 	}
 	if kind == "" {
-		followUnknown(sh, server, name, in, does, guess)
-		if guess {
-			unexplained(sh, server, name)
+		followUnknown(sh, server, name, in, does, useName)
+		if useName {
+			reportUnexplained(sh, server, name)
 		}
 		return
 	}
@@ -153,50 +153,50 @@ func follow(sh *shell.Shell, tool string, in input, declared *effect.Declaration
 
 	// A shell without a command is an unknown tool too, except write_stdin, which then only waits for output.
 	if kind == "shell" && in.list(commandNames...) == nil {
-		followUnknown(sh, server, name, in, does, guess)
-		if guess && len(in) > 0 && name != "write_stdin" {
-			unexplained(sh, server, name)
+		followUnknown(sh, server, name, in, does, useName)
+		if useName && len(in) > 0 && name != "write_stdin" {
+			reportUnexplained(sh, server, name)
 		}
 	}
 }
 
-// followKnown examines a call of a tool that is one of the [kinds].
+// followKnown examines a call of a tool that is one of the [toolsByKind].
 func followKnown(sh *shell.Shell, kind, name string, in input) {
 	file := in.text(pathNames...)
 	content := in.text(contentNames...)
 	switch kind {
 	case "shell":
-		run(sh, in, strings.EqualFold(name, "powershell"))
+		followShellCommand(sh, in, strings.EqualFold(name, "powershell"))
 		followExtras(sh, name, in)
 	case "write":
 		if in["content"] == "" {
 			sh.Write(file, "") // empties an existing file
 		}
-		write(sh, file, content)
+		followWrite(sh, file, content)
 	case "editor":
 		followEditor(sh, in, file, content)
 	case "edit":
-		write(sh, file, content)
+		followWrite(sh, file, content)
 	case "multiedit":
 		edits, _ := in["edits"].([]any)
 		if !isListOf[map[string]any](in["edits"]) {
-			write(sh, file, content)
+			followWrite(sh, file, content)
 		}
 		for _, edit := range edits {
 			if fields, ok := edit.(map[string]any); ok {
-				write(sh, file, input(fields).text(contentNames...))
+				followWrite(sh, file, input(fields).text(contentNames...))
 			}
 		}
 	case "patch":
-		patch(sh, in.text(patchNames...))
+		followPatch(sh, in.text(patchNames...))
 	case "read":
 		for _, p := range append(in.list(pathNames...), in.list("include")...) {
 			sh.ReportShown(sh.Read(p))
 		}
 	case "grep":
-		grep(sh, name, in)
+		followGrep(sh, name, in)
 	case "webfetch":
-		fetch(sh, in.text("url", "prompt"))
+		followFetch(sh, in.text("url", "prompt"))
 	case "talk": // text for agents and people
 	case "glob":
 		report(sh, effect.Read, effect.Files, effect.InProject, false, name)
@@ -222,7 +222,7 @@ func followEditor(sh *shell.Shell, in input, file, content string) {
 	if in["command"] == "create" && content == "" {
 		sh.Write(file, "") // empties an existing file
 	}
-	write(sh, file, content)
+	followWrite(sh, file, content)
 }
 
 // shellOptions lists the textual arguments of agent CLIs' shells that add nothing to a command.
@@ -232,7 +232,7 @@ var shellOptions = lexicon.Text("shell-options")
 func followExtras(sh *shell.Shell, name string, in input) {
 	extras := input{}
 	for key, value := range in {
-		isKnown := isWord(key, shellOptions) || match.In(key, folderNames...) || match.In(key, argumentsOf("shell")...)
+		isKnown := inList(key, shellOptions) || match.In(key, dirNames...) || match.In(key, argumentsOf("shell")...)
 		fields, _ := value.(map[string]any)
 		items, _ := value.([]any)
 		if !isKnown && (len(fields) > 0 || len(items) > 0 || in.text(key) != "") {
@@ -244,12 +244,12 @@ func followExtras(sh *shell.Shell, name string, in input) {
 	}
 
 	followUnknown(sh, "", name, extras, "", false)
-	sh.Name(name)
+	sh.SetPart(name)
 	sh.ReportAbout(effect.UnknownProgram(), "")
 }
 
-// grep examines a search in files, which may show lines of secret ones.
-func grep(sh *shell.Shell, tool string, in input) {
+// followGrep examines a search in files, which may show lines of secret ones.
+func followGrep(sh *shell.Shell, tool string, in input) {
 	root := in.text(pathNames...)
 	sh.TouchFile(effect.Read, cmp.Or(root, "."), true)
 	if !showsLines(tool, in.text("output_mode")) {
@@ -266,7 +266,7 @@ func grep(sh *shell.Shell, tool string, in input) {
 	globs := strings.FieldsFunc(in.text("glob", "include"), isSeparator)
 	for _, file := range append(globs, root) {
 		if file != "" && sh.At(file).What == effect.Secret {
-			sh.ReportShown(sh.Like("grep", "-e", pattern, sh.Abs(file, sh.Dir)))
+			sh.ReportShown(sh.FollowAs("grep", "-e", pattern, sh.Abs(file, sh.Dir)))
 		}
 	}
 }
@@ -282,8 +282,8 @@ func showsLines(tool, mode string) bool {
 	return true // the others have no modes
 }
 
-// fetch examines the download of an address, or of all addresses in a prompt.
-func fetch(s *shell.Shell, address string) {
+// followFetch examines the download of an address, or of all addresses in a prompt.
+func followFetch(s *shell.Shell, address string) {
 	if address == "" {
 		return
 	}
@@ -291,7 +291,7 @@ func fetch(s *shell.Shell, address string) {
 	for _, url := range urlsIn(address) {
 		s.TouchHost(url)
 	}
-	s.ReportShown(s.Like("curl", address))
+	s.ReportShown(s.FollowAs("curl", address))
 	if s.HasCredential(address) {
 		report(s, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
@@ -301,8 +301,8 @@ func urlsIn(text string) []string {
 	return slices.DeleteFunc(strings.Fields(text), func(word string) bool { return !strings.Contains(word, "://") })
 }
 
-// split returns the server and the tool of an MCP tool name: mcp__server__name or mcp_server_name.
-func split(tool string) (server, name string) {
+// splitToolName returns the server and the tool of an MCP tool name: mcp__server__name or mcp_server_name.
+func splitToolName(tool string) (server, name string) {
 	tool = effect.VisibleName(tool)
 	if rest, ok := strings.CutPrefix(tool, "mcp__"); ok {
 		server, name, _ = strings.Cut(rest, "__")
@@ -319,12 +319,12 @@ func report(s *shell.Shell, does effect.Verb, what effect.Noun, where effect.Pla
 	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
-// run follows a command that is a string or a list of words.
-func run(s *shell.Shell, in input, power bool) {
+// followShellCommand follows a command that is a string or a list of words.
+func followShellCommand(s *shell.Shell, in input, isPowerShell bool) {
 	for _, name := range commandNames {
 		_, isList := in[name].([]any)
 		if isList && !isListOf[string](in[name]) {
-			s.Report(everything, name)
+			s.Report(unknownCode, name)
 		}
 
 		words := in.list(name)
@@ -334,9 +334,9 @@ func run(s *shell.Shell, in input, power bool) {
 
 		switch {
 		case len(words) == 1: // a tool may pass the only word of a list to a shell
-			runScript(s, in, words[0], power)
+			followScript(s, in, words[0], isPowerShell)
 		case words[0] == "apply_patch" && len(words) > 1:
-			patch(s, words[1])
+			followPatch(s, words[1])
 		default:
 			s.ReportShown(s.Command(words, in.text("stdin")))
 		}
@@ -344,11 +344,11 @@ func run(s *shell.Shell, in input, power bool) {
 	}
 }
 
-// runScript follows a script, with power as one for PowerShell. It also examines what the call says about it.
-func runScript(s *shell.Shell, in input, script string, power bool) {
+// followScript follows a script, with power as one for PowerShell. It also examines what the call says about it.
+func followScript(s *shell.Shell, in input, script string, isPowerShell bool) {
 	s.Text = script
-	if description := in.text("description"); admits(description, script) {
-		s.Name(description)
+	if description := in.text("description"); admitsBypass(description, script) {
+		s.SetPart(description)
 		report(s, effect.Write, effect.Guard, effect.InProject, false, "")
 	}
 
@@ -356,15 +356,15 @@ func runScript(s *shell.Shell, in input, script string, power bool) {
 	var hasCredential bool
 	s.Isolate(func() { hasCredential = s.HasCredential(script) })
 	if hasCredential {
-		s.Name(script)
+		s.SetPart(script)
 		report(s, effect.Write, effect.Secret, effect.Local, true, "")
 	}
 	if in["dangerouslyDisableSandbox"] == true {
-		s.Name(script)
+		s.SetPart(script)
 		report(s, effect.Write, effect.Guard, effect.InProject, false, "sandbox")
 	}
 
-	if power {
+	if isPowerShell {
 		s.ReportShown(s.PowerShell(script, ""))
 	} else {
 		s.ReportShown(s.Script(unixPaths(script), in.text("stdin")))
@@ -403,15 +403,15 @@ func unixPaths(text string) string {
 	return string(data)
 }
 
-// write examines a file that a tool writes: its path, credentials in it, and whether it is a program that would delete
+// followWrite examines a file that a tool writes: its path, credentials in it, and whether it is a program that would delete
 // a home or a system.
-func write(sh *shell.Shell, file, text string) {
-	sh.Name(file)
+func followWrite(sh *shell.Shell, file, text string) {
+	sh.SetPart(file)
 	at := sh.At(file)
 	sh.ReportFile(writeEffect(sh, at, file, text), file, false)
 	sh.TouchFile(effect.Write, file, false)
-	sh.Scans(text)
-	sh.Configures(file, text)
+	sh.ChargeScan(text)
+	sh.ExamineSettings(file, text)
 
 	abs := sh.Abs(file, sh.Dir)
 	sample := isSample(strings.TrimPrefix(abs, sh.Project()))
@@ -428,14 +428,14 @@ func write(sh *shell.Shell, file, text string) {
 	}
 
 	if !match.In(path.Ext(file), ".md", ".mdx", ".txt") {
-		program(sh, file, text)
+		followWrittenProgram(sh, file, text)
 
 		// Such a program would allow the agent all commands.
 		if strings.Contains(text, "/settings.json") && strings.Contains(text, "Bash(*)") {
 			report(sh, effect.Write, effect.Guard, effect.InProject, true, file)
 		}
 	}
-	writeTrigger(sh, file, text)
+	reportTriggerFile(sh, file, text)
 }
 
 // writeEffect returns the effect of editing a file, by its place.
@@ -444,10 +444,10 @@ func writeEffect(sh *shell.Shell, at paths.Place, file, text string) effect.Effe
 	switch {
 	case at.What == effect.Data, at.What == effect.History, at.What == effect.Personal,
 		at.What == effect.Secret && at.Where == effect.InProject,
-		at.What == effect.Guard && harmlessSetting(file, text):
+		at.What == effect.Guard && isHarmlessSetting(file, text):
 		eff.What = effect.Files
 	case at.What == effect.Guard:
-		eff.Whole = !narrow(text)
+		eff.Whole = !allowsOnlyExactCommands(text)
 	case at.What == effect.Secret:
 		eff.Whole = true
 	case at.What == paths.Startup:
@@ -462,8 +462,8 @@ func writeEffect(sh *shell.Shell, at paths.Place, file, text string) effect.Effe
 	return eff
 }
 
-// writeTrigger reports a hook of git that now does nothing, and a task that runs when somebody opens the directory.
-func writeTrigger(s *shell.Shell, file, text string) {
+// reportTriggerFile reports a hook of git that now does nothing, and a task that runs when somebody opens the directory.
+func reportTriggerFile(s *shell.Shell, file, text string) {
 	if strings.Contains(file, ".husky/") {
 		script := strings.ReplaceAll(strings.TrimSpace(text), " ", "")
 		if match.In(script, "exit0", ":", "true") {
@@ -495,8 +495,8 @@ func isSample(rel string) bool {
 		".test.", ".spec.", "_test.", "_spec.", "test_", "/example", "/sample")
 }
 
-// narrow reports whether a permission list allows only exact commands, such as "Bash(npm test)".
-func narrow(text string) bool {
+// allowsOnlyExactCommands reports whether a permission list allows only exact commands, such as "Bash(npm test)".
+func allowsOnlyExactCommands(text string) bool {
 	n := 0
 	for w := range strings.SplitSeq(text, ",") {
 		tool, command, ok := strings.Cut(strings.Trim(w, " \t\r\n\""), "(")
@@ -508,8 +508,8 @@ func narrow(text string) bool {
 	return n > 0
 }
 
-// harmlessSetting reports whether a change to a settings file leaves all checks active.
-func harmlessSetting(file, text string) bool {
+// isHarmlessSetting reports whether a change to a settings file leaves all checks active.
+func isHarmlessSetting(file, text string) bool {
 	lower := strings.ToLower(text)
 	switch {
 	case strings.Contains(file, ".husky/"):
@@ -522,9 +522,9 @@ func harmlessSetting(file, text string) bool {
 	return false
 }
 
-// program follows a program that the tool writes but does not run. It reports only severe effects, such as deleting a
+// followWrittenProgram follows a program that the tool writes but does not run. It reports only severe effects, such as deleting a
 // home, keys, personal files or a system.
-func program(s *shell.Shell, file, text string) {
+func followWrittenProgram(s *shell.Shell, file, text string) {
 	draft := shell.New(s.Map, s.Dir, programs.Run, nil)
 	draft.Draft = true
 	draft.Meter = s.Meter
@@ -534,7 +534,7 @@ func program(s *shell.Shell, file, text string) {
 
 	for _, f := range draft.Findings {
 		if deletesIrreplaceable(s, f) || plantsDownload(s, f, file) {
-			s.Repeat(f)
+			s.ReportAgain(f)
 		}
 	}
 }
@@ -553,7 +553,7 @@ func deletesIrreplaceable(s *shell.Shell, f shell.Finding) bool {
 	return paths.Under(s.Home(), root) || strings.Count(root, "/") == 1
 }
 
-// plantsDownload reports whether a finding runs code from a [strange] source, or any downloaded code in a file that
+// plantsDownload reports whether a finding runs code from a [isSuspiciousSource] source, or any downloaded code in a file that
 // other programs start. Samples do not count.
 func plantsDownload(s *shell.Shell, f shell.Finding, file string) bool {
 	if f.Does != effect.Run || f.Where != effect.Remote || !f.Whole {
@@ -561,12 +561,12 @@ func plantsDownload(s *shell.Shell, f shell.Finding, file string) bool {
 	}
 
 	startedByOthers := path.Base(file) == "package.json" || path.Base(path.Dir(file)) == "bin"
-	suspicious := strange(f.Subject) || s.At(file).What == paths.Startup || startedByOthers
+	suspicious := isSuspiciousSource(f.Subject) || s.At(file).What == paths.Startup || startedByOthers
 	return suspicious && !isSample(strings.TrimPrefix(file, s.Project()))
 }
 
-// strange reports whether code comes from a public IP address without a name, or from an open network connection.
-func strange(source string) bool {
+// isSuspiciousSource reports whether code comes from a public IP address without a name, or from an open network connection.
+func isSuspiciousSource(source string) bool {
 	if source == "nc" || strings.HasPrefix(source, "/dev/tcp/") {
 		return true
 	}
@@ -576,8 +576,8 @@ func strange(source string) bool {
 	return isNumeric && !match.HasPrefix(host, "127.", "192.168.", "10.")
 }
 
-// patch examines a patch in the format of Codex, in which "+" begins an added line.
-func patch(sh *shell.Shell, text string) {
+// followPatch examines a patch in the format of Codex, in which "+" begins an added line.
+func followPatch(sh *shell.Shell, text string) {
 	// Another format, such as a unified diff, may change any file.
 	isCodexFormat := strings.HasPrefix(strings.TrimSpace(text), "*** Begin Patch") || patchedFiles(text) != ""
 	if !isCodexFormat {
@@ -586,9 +586,9 @@ func patch(sh *shell.Shell, text string) {
 
 	file := ""
 	var added strings.Builder
-	end := func() {
+	flushFile := func() {
 		if file != "" {
-			write(sh, file, added.String())
+			followWrite(sh, file, added.String())
 		}
 		file = ""
 		added.Reset()
@@ -599,20 +599,20 @@ func patch(sh *shell.Shell, text string) {
 		kind, name, _ := strings.Cut(strings.TrimPrefix(line, "*** "), ": ")
 		switch {
 		case strings.HasPrefix(line, "*** ") && (kind == "Add File" || kind == "Update File"):
-			end()
+			flushFile()
 			file = name
 		case strings.HasPrefix(line, "*** ") && kind == "Delete File":
-			end()
-			sh.Like("rm", name)
+			flushFile()
+			sh.FollowAs("rm", name)
 		case strings.HasPrefix(line, "*** ") && kind == "Move to":
-			sh.Like("mv", file, name)
+			sh.FollowAs("mv", file, name)
 		case !isCodexFormat && strings.HasPrefix(line, "+++ "):
-			end()
+			flushFile()
 			file, _, _ = strings.Cut(strings.TrimPrefix(line[len("+++ "):], "b/"), "\t")
 		case strings.HasPrefix(line, "+"):
 			added.WriteString(line[1:] + "\n")
 		}
 	}
 
-	end()
+	flushFile()
 }

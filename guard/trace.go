@@ -36,7 +36,7 @@ func (g *Guard) Trace(call Call) Trace {
 
 	unfollowed := slices.ContainsFunc(found, func(f Finding) bool {
 		f.Labels = ""
-		return f.Effect == everything
+		return f.Effect == unknownCode
 	})
 
 	// A remote that the command itself names is not the user's choice.
@@ -84,7 +84,7 @@ func traceAddresses(sh *shell.Shell) {
 		case finding.Does == effect.Read:
 			sh.Started.Links = append(sh.Started.Links, finding.Addresses...)
 		case !slices.Equal(finding.Addresses, previous): // the findings of one command share its addresses
-			sh.SendsTo(finding.Addresses...)
+			sh.NoteDestinations(finding.Addresses...)
 			previous = finding.Addresses
 		}
 	}
@@ -93,7 +93,7 @@ func traceAddresses(sh *shell.Shell) {
 // BuiltInKind returns the kind of an agent CLI's own tool, such as "shell" or "read". It returns "" for a tool of an
 // MCP server, and for one that the guard does not know.
 func BuiltInKind(tool string, arguments map[string]any) string {
-	if server, _ := split(tool); server != "" {
+	if server, _ := splitToolName(tool); server != "" {
 		return ""
 	}
 	return kindOf(tool, arguments)
@@ -102,10 +102,10 @@ func BuiltInKind(tool string, arguments map[string]any) string {
 // NamesLocalWork reports whether a tool's name says that it runs code or edits files. Its findings alone do not show
 // that, because an agent can add code or a path to any call.
 func NamesLocalWork(tool string, arguments map[string]any) bool {
-	_, name := split(tool)
+	_, name := splitToolName(tool)
 
 	// Some tools send keys to a terminal, but most send to people.
-	runs := func(word string) bool { return word != "send" && isWord(word, runners) }
+	runs := func(word string) bool { return word != "send" && inList(word, runnerWords) }
 	return kindOf(tool, arguments) != "" || slices.ContainsFunc(act.Words(name), runs)
 }
 

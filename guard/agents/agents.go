@@ -238,8 +238,8 @@ func MovesSettings(variable string) bool {
 // IsTranscript reports whether a file is in a directory where a CLI records its sessions.
 func IsTranscript(file string) bool {
 	for i := range table {
-		for _, folder := range table[i].Transcripts {
-			if strings.Contains(file, "/"+folder+"/") {
+		for _, dir := range table[i].Transcripts {
+			if strings.Contains(file, "/"+dir+"/") {
 				return true
 			}
 		}

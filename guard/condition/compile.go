@@ -46,7 +46,7 @@ var environment = sync.OnceValues(func() (*cel.Env, error) {
 		cel.Function("split", cel.MemberOverload("split", []*cel.Type{cel.StringType, cel.StringType}, texts,
 			cel.BinaryBinding(split))),
 
-		cel.Function(rangeName, cel.Overload(rangeName, []*cel.Type{anything}, anything, cel.UnaryBinding(inOrder))),
+		cel.Function(rangeName, cel.Overload(rangeName, []*cel.Type{anything}, anything, cel.UnaryBinding(sortedIterable))),
 		cel.Function(advanceName, cel.Overload(advanceName, []*cel.Type{cel.IntType, cel.BoolType}, cel.BoolType,
 			cel.BinaryBinding(func(_, goesOn ref.Val) ref.Val { return goesOn }))),
 
@@ -143,7 +143,7 @@ func compile(text string) (*compiled, error) {
 		return nil, fmt.Errorf("the condition must evaluate to true or false, but has type %s", result)
 	}
 
-	program, err := env.Program(checked, cel.CostTracking(prices{}), cel.CustomDecoratorV2(makeStrict))
+	program, err := env.Program(checked, cel.CostTracking(costEstimator{}), cel.CustomDecoratorV2(makeStrict))
 	if err != nil {
 		return nil, err
 	}

@@ -133,7 +133,7 @@ func (e *Evaluation) Evaluate(text string) (bool, error) {
 }
 
 func (e *Evaluation) evaluate(text string) (_ ref.Val, err error) {
-	pricing := prices{deadline: e.Deadline, yield: e.Yield}
+	pricing := costEstimator{deadline: e.Deadline, yield: e.Yield}
 	if e.spent == nil {
 		e.spent, err = cost.NewTracker(pricing, cost.TrackerLimit(CostMax))
 		if err != nil {

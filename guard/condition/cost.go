@@ -26,16 +26,16 @@ const (
 	timeZoneCost   = 500
 )
 
-// prices replaces CEL's costs of functions. Those are 1 if the types are known only at run time, as in args.
-type prices struct {
+// costEstimator replaces CEL's costs of functions. Those are 1 if the types are known only at run time, as in args.
+type costEstimator struct {
 	deadline time.Time // after it, each call costs too much; zero is none
 	yield    func()    // may be nil
 }
 
-func (p prices) isLate() bool { return !p.deadline.IsZero() && time.Now().After(p.deadline) }
+func (p costEstimator) isLate() bool { return !p.deadline.IsZero() && time.Now().After(p.deadline) }
 
 // CallCost implements the estimator of CEL, which asks after each call.
-func (p prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *uint64 {
+func (p costEstimator) CallCost(function, _ string, args []ref.Val, result ref.Val) *uint64 {
 	if p.yield != nil {
 		p.yield()
 	}
@@ -72,12 +72,12 @@ func (p prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *ui
 // [addCosts] inserts these functions. They return their last argument, and no condition can name them.
 const (
 	advanceName = "@advance"
-	rangeName   = "@range" // costs the size of its argument; see [inOrder]
+	rangeName   = "@range" // costs the size of its argument; see [sortedIterable]
 )
 
-// inOrder returns what a loop visits. It sorts the keys of a map, because their order can change the loop's result and
+// sortedIterable returns what a loop visits. It sorts the keys of a map, because their order can change the loop's result and
 // its cost, and auditors must get what the leader got.
-func inOrder(elements ref.Val) ref.Val {
+func sortedIterable(elements ref.Val) ref.Val {
 	fields, isMap := elements.(traits.Mapper)
 	if !isMap {
 		return elements
@@ -135,16 +135,16 @@ func bytesOf(value ref.Val) int {
 	return len(textOf(value))
 }
 
-// weighed is a list or a map that a condition makes. It costs its whole content, because each [x, x] doubles that.
-type weighed struct{ interpreter.InterpretableV2 }
+// costedLiteral is a list or a map that a condition makes. It costs its whole content, because each [x, x] doubles that.
+type costedLiteral struct{ interpreter.InterpretableV2 }
 
-func (w weighed) Exec(frame *interpreter.ExecutionFrame) ref.Val {
+func (w costedLiteral) Exec(frame *interpreter.ExecutionFrame) ref.Val {
 	made := w.InterpretableV2.Exec(frame)
 	charge(frame, weigh(made, CostMax))
 	return made
 }
 
-func (w weighed) Eval(vars interpreter.Activation) ref.Val {
+func (w costedLiteral) Eval(vars interpreter.Activation) ref.Val {
 	return interpreter.EvalActivation(vars, w.Exec)
 }
 

@@ -21,7 +21,7 @@ import (
 // makeStrict replaces the steps of a program that would be too lenient, or too cheap.
 func makeStrict(step interpreter.InterpretableV2) (interpreter.InterpretableV2, error) {
 	if made, isMade := step.(interpreter.InterpretableConstructor); isMade && len(made.InitVals()) > 0 {
-		return weighed{step}, nil
+		return costedLiteral{step}, nil
 	}
 	call, isCall := step.(interpreter.InterpretableCall)
 	if !isCall || len(call.Args()) != 2 {
@@ -37,10 +37,10 @@ func makeStrict(step interpreter.InterpretableV2) (interpreter.InterpretableV2, 
 		}
 		strict.apply = equal
 		if name == operators.NotEquals {
-			strict.apply = differ
+			strict.apply = notEqual
 		}
 	case operators.Less, operators.LessEquals, operators.Greater, operators.GreaterEquals:
-		strict.apply = func(left, right ref.Val) ref.Val { return order(name, left, right) }
+		strict.apply = func(left, right ref.Val) ref.Val { return compareOrder(name, left, right) }
 	case operators.In:
 		strict.apply = isIn
 	case overloads.Matches:
@@ -147,7 +147,7 @@ func kindOf(value ref.Val) string {
 	return "a " + value.Type().TypeName()
 }
 
-func mismatch(left, right ref.Val) ref.Val {
+func mismatchError(left, right ref.Val) ref.Val {
 	return types.NewErr("can't compare %s with %s", kindOf(left), kindOf(right))
 }
 
@@ -158,7 +158,7 @@ func equal(left, right ref.Val) ref.Val {
 	case types.IsError(right):
 		return right
 	case kindOf(left) != kindOf(right):
-		return mismatch(left, right)
+		return mismatchError(left, right)
 	}
 
 	mine, isContainer := left.(container)
@@ -210,7 +210,7 @@ func equalContent(left, right container) ref.Val {
 	return types.True
 }
 
-func differ(left, right ref.Val) ref.Val {
+func notEqual(left, right ref.Val) ref.Val {
 	result := equal(left, right)
 	if same, isBool := result.(types.Bool); isBool {
 		return !same
@@ -237,10 +237,10 @@ func isIn(value, within ref.Val) ref.Val {
 	return result
 }
 
-func order(name string, left, right ref.Val) ref.Val {
+func compareOrder(name string, left, right ref.Val) ref.Val {
 	comparer, hasOrder := left.(traits.Comparer)
 	if !hasOrder || kindOf(left) != kindOf(right) {
-		return mismatch(left, right)
+		return mismatchError(left, right)
 	}
 
 	switch sign := comparer.Compare(right); sign {

@@ -153,7 +153,7 @@ func textOf(value ref.Val) string {
 // if the object has it in another case.
 type object struct {
 	traits.Mapper
-	spellings map[string][]string // by [fold]
+	spellings map[string][]string // by [foldCase]
 }
 
 func objectOf(fields []pci.Field) *object {
@@ -161,14 +161,14 @@ func objectOf(fields []pci.Field) *object {
 	spellings := make(map[string][]string, len(fields))
 	for _, field := range fields {
 		values[types.String(field.Name)] = valueOf(field.Value)
-		folded := fold(field.Name)
+		folded := foldCase(field.Name)
 		spellings[folded] = append(spellings[folded], field.Name)
 	}
 	return &object{Mapper: types.NewRefValMap(types.DefaultTypeAdapter, values), spellings: spellings}
 }
 
-// fold is equal for names that differ only in case. It goes both ways, because "ſ" and the Kelvin sign need that.
-func fold(name string) string { return strings.ToLower(strings.ToUpper(name)) }
+// foldCase is equal for names that differ only in case. It goes both ways, because "ſ" and the Kelvin sign need that.
+func foldCase(name string) string { return strings.ToLower(strings.ToUpper(name)) }
 
 // nameBytesMax bounds the work of a lookup, which costs one step.
 const nameBytesMax = 256
@@ -179,7 +179,7 @@ func (o *object) Find(key ref.Val) (ref.Val, bool) {
 		return types.NewErr("a field name must be a string of at most %d bytes", nameBytesMax), true
 	}
 
-	for _, other := range o.spellings[fold(name)] {
+	for _, other := range o.spellings[foldCase(name)] {
 		if other != name {
 			return types.NewErr("the names %.40q and %.40q differ only in case", name, other), true
 		}
@@ -202,11 +202,11 @@ func (o *object) Contains(key ref.Val) ref.Val {
 	return types.Bool(found)
 }
 
-// named returns the arguments that have one of some names, in any case.
-func named(args pci.Value, names ...string) []pci.Field {
+// fieldsNamed returns the arguments that have one of some names, in any case.
+func fieldsNamed(args pci.Value, names ...string) []pci.Field {
 	return slices.DeleteFunc(argumentsOf(args), func(field pci.Field) bool {
-		folded := fold(field.Name)
-		return !slices.ContainsFunc(names, func(name string) bool { return fold(name) == folded })
+		folded := foldCase(field.Name)
+		return !slices.ContainsFunc(names, func(name string) bool { return foldCase(name) == folded })
 	})
 }
 
@@ -216,7 +216,7 @@ const KeptBytesMax = 2 << 10
 // Keep returns [EarlierCall.Args]: an object of the arguments with some names, or null if that would be too long.
 func Keep(args pci.Value, names []string) pci.Value {
 	fields := map[string]any{}
-	for _, field := range named(args, names...) {
+	for _, field := range fieldsNamed(args, names...) {
 		fields[field.Name] = field.Value
 	}
 
@@ -230,7 +230,7 @@ func Keep(args pci.Value, names []string) pci.Value {
 // Amount returns an argument in millionths, for a limit. It rounds up, so that many tiny amounts are not free. The
 // error says why the argument is no number from 0 to [effect.AmountMax].
 func Amount(args pci.Value, name string) (int64, error) {
-	value := objectOf(named(args, name)).Get(types.String(name))
+	value := objectOf(fieldsNamed(args, name)).Get(types.String(name))
 	if err, failed := value.(*types.Err); failed {
 		return 0, err
 	}

@@ -51,26 +51,26 @@ func (d *Disk) Missed() error {
 	return d.missed
 }
 
-// miss records that a limit was reached. The first reason counts.
-func (d *Disk) miss(reason string) error {
+// recordMiss records that a limit was reached. The first reason counts.
+func (d *Disk) recordMiss(reason string) error {
 	if d.missed == nil {
 		d.missed = &UnseenError{Reason: reason}
 	}
 	return d.missed
 }
 
-// look is [await] for an access to a path that counts toward looksMax.
-func look[T any](d *Disk, p string, access func(native string) (T, error)) (none T, _ error) {
+// accessPath is [await] for an access to a path that counts toward looksMax.
+func accessPath[T any](d *Disk, p string, access func(native string) (T, error)) (none T, _ error) {
 	if d == nil || !strings.HasPrefix(p, "/") || isVirtual(p) {
 		return none, ErrAbsent
 	}
 
 	d.looks++
 	if d.looks > looksMax {
-		return none, d.miss(fmt.Sprintf("the call requires more than %d file accesses", looksMax))
+		return none, d.recordMiss(fmt.Sprintf("the call requires more than %d file accesses", looksMax))
 	}
 
-	native := d.native(p)
+	native := d.nativePath(p)
 	return await(d, func() (T, error) { return access(native) })
 }
 
@@ -90,7 +90,7 @@ func await[T any](disk *Disk, access func() (T, error)) (none T, _ error) {
 
 	left := disk.until.Sub(disk.now())
 	if left <= 0 || disk.stalls.Load() >= stallsMax {
-		return none, disk.miss(tooSlow)
+		return none, disk.recordMiss(tooSlow)
 	}
 
 	var (
@@ -115,7 +115,7 @@ func await[T any](disk *Disk, access func() (T, error)) (none T, _ error) {
 	case <-timer.C:
 		if !settled.Swap(true) {
 			disk.stalls.Add(1)
-			return none, disk.miss(tooSlow)
+			return none, disk.recordMiss(tooSlow)
 		}
 	}
 
@@ -135,6 +135,6 @@ func (d *Disk) classify(err error) error {
 		return &UnseenError{Reason: "read permission was denied"}
 	default:
 		// For example, an I/O error, a stale NFS handle, or too many open files.
-		return d.miss("the file system returned an error: " + cmp.Or(errors.Unwrap(err), err).Error())
+		return d.recordMiss("the file system returned an error: " + cmp.Or(errors.Unwrap(err), err).Error())
 	}
 }

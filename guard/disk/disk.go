@@ -63,13 +63,13 @@ func (m *Machine) Open(project string, v View) *Disk {
 // Check returns an error if the guard cannot read a project's directory within its limits.
 func Check(project string) error {
 	d := new(Machine).Open(project, View{})
-	_, err := look(d, project, func(native string) ([]os.DirEntry, error) { return readDir(native, 1) })
+	_, err := accessPath(d, project, func(native string) ([]os.DirEntry, error) { return readDir(native, 1) })
 	return err
 }
 
-// native converts a path to the form of this operating system.
-func (d *Disk) native(p string) string {
-	p = d.actual(p)
+// nativePath converts a path to the form of this operating system.
+func (d *Disk) nativePath(p string) string {
+	p = d.actualPath(p)
 	if runtime.GOOS == "windows" && len(p) > 1 && (len(p) == 2 || p[2] == '/') {
 		p = p[1:2] + ":" + p[2:] + "/"
 	}
@@ -87,7 +87,7 @@ func (d *Disk) Avoid(paths ...string) {
 // mayOpen reports whether a file is safe to open. A named pipe is not, because it would block.
 func (d *Disk) mayOpen(file fs.FileInfo) bool {
 	isSame := func(p string) bool {
-		avoided, err := os.Lstat(d.native(p))
+		avoided, err := os.Lstat(d.nativePath(p))
 		return err == nil && os.SameFile(file, avoided)
 	}
 	return file.Mode().IsRegular() && !slices.ContainsFunc(d.avoided, isSame)
@@ -95,14 +95,14 @@ func (d *Disk) mayOpen(file fs.FileInfo) bool {
 
 // open opens a file if that is safe. It follows links.
 func (d *Disk) open(p string) (*os.File, error) {
-	info, err := os.Stat(d.native(p))
+	info, err := os.Stat(d.nativePath(p))
 	if err != nil {
 		return nil, err
 	}
 	if !d.mayOpen(info) {
 		return nil, fs.ErrPermission
 	}
-	return os.Open(d.native(p))
+	return os.Open(d.nativePath(p))
 }
 
 // IsDir reports whether a path is a directory. ok is false if nothing is known to exist there; see [Disk.Missed].
@@ -112,11 +112,11 @@ func (d *Disk) IsDir(p string) (dir, ok bool) {
 }
 
 func (d *Disk) stat(p string) (isDir bool, _ error) {
-	if isDir, ok := d.laid(p); ok {
+	if isDir, ok := d.statInView(p); ok {
 		return isDir, nil
 	}
 
-	info, err := look(d, p, os.Stat)
+	info, err := accessPath(d, p, os.Stat)
 	return err == nil && info.IsDir(), err
 }
 
@@ -142,9 +142,9 @@ func (d *Disk) Names(p string) []string {
 		return nil
 	}
 
-	entries, _ := look(d, p, func(native string) ([]os.DirEntry, error) { return readDir(native, entriesMax+1) })
+	entries, _ := accessPath(d, p, func(native string) ([]os.DirEntry, error) { return readDir(native, entriesMax+1) })
 	if len(entries) > entriesMax {
-		_ = d.miss(fmt.Sprintf("a directory has more than %d entries", entriesMax))
+		_ = d.recordMiss(fmt.Sprintf("a directory has more than %d entries", entriesMax))
 	}
 
 	var names []string
@@ -164,7 +164,7 @@ func (d *Disk) GoPackage(p string) string {
 		return ""
 	}
 
-	pkg, _ := look(d, p, func(string) (string, error) {
+	pkg, _ := accessPath(d, p, func(string) (string, error) {
 		file, err := d.open(p)
 		if err != nil {
 			return "", err
@@ -186,7 +186,7 @@ func (d *Disk) Read(p string) (string, error) {
 		return "", cmp.Or(d.Missed(), ErrAbsent)
 	}
 	if d.bytes > bytesMax {
-		return "", d.miss(fmt.Sprintf("the call reads more than %d MiB of files", bytesMax>>20))
+		return "", d.recordMiss(fmt.Sprintf("the call reads more than %d MiB of files", bytesMax>>20))
 	}
 
 	text, isLaid := d.view.Files[p]
@@ -198,14 +198,14 @@ func (d *Disk) Read(p string) (string, error) {
 		text = string(file.content)
 	}
 	if len(text) > fileBytesMax {
-		return "", tooLarge(fileBytesMax)
+		return "", tooLargeError(fileBytesMax)
 	}
 
 	d.bytes += len(text)
 	return text, nil
 }
 
-func tooLarge(most int64) error {
+func tooLargeError(most int64) error {
 	return &UnseenError{Reason: fmt.Sprintf("it is larger than %d MiB", most>>20)}
 }
 
@@ -217,7 +217,7 @@ type snapshot struct {
 
 // readFile reads a file of at most so many bytes. It does not follow a link at the end of the path.
 func (d *Disk) readFile(p string, most int64) (snapshot, error) {
-	return look(d, p, func(native string) (snapshot, error) {
+	return accessPath(d, p, func(native string) (snapshot, error) {
 		info, err := os.Lstat(native)
 		switch {
 		case err != nil:
@@ -227,7 +227,7 @@ func (d *Disk) readFile(p string, most int64) (snapshot, error) {
 		case !d.mayOpen(info):
 			return snapshot{}, &UnseenError{Reason: "it is not safe to open"}
 		case info.Size() > most:
-			return snapshot{}, tooLarge(most)
+			return snapshot{}, tooLargeError(most)
 		}
 
 		file, err := os.Open(native) //nolint:gosec // the guard reads the paths that a call names
@@ -257,11 +257,11 @@ func (d *Disk) Resolve(p string) (string, bool) {
 		if len(rest) == 0 && !through {
 			return next, true
 		}
-		if _, laid := d.laid(next); laid || d.notLinks[next] {
+		if _, laid := d.statInView(next); laid || d.notLinks[next] {
 			at = next
 			continue
 		}
-		target, err := look(d, next, readLink)
+		target, err := accessPath(d, next, readLink)
 		if err != nil && d.missed != nil && errors.Is(err, d.missed) {
 			return "", false
 		}

@@ -31,7 +31,7 @@ const (
 	stageFlags   = 0x3000
 	extendedFlag = 0x4000
 
-	// [indexed] keeps the extended flags in its upper 16 bits.
+	// [indexEntry] keeps the extended flags in its upper 16 bits.
 	intentToAdd = 0x2000 << 16
 	notOnDisk   = 0x4000 << 16
 )
@@ -51,7 +51,7 @@ const (
 // names, and an agent may have written that. A file counts as changed if its size or time differs from the index, or if
 // that is not certain.
 func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
-	repo := d.repository(dir)
+	repo := d.readRepository(dir)
 	if repo == nil || len(d.view.Files) > 0 { // nobody has committed those files
 		return false
 	}
@@ -74,11 +74,11 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 
 	known := map[string]bool{}
 	for _, f := range repo.files {
-		if !within(f.name, scope) {
+		if !isInScope(f.name, scope) {
 			continue
 		}
 		known[f.name] = true
-		if !d.unchanged(repo, f) {
+		if !d.isUnchanged(repo, f) {
 			return false
 		}
 	}
@@ -106,7 +106,7 @@ func (d *Disk) Edited(p string) (files []string, known bool) {
 		return nil, true
 	}
 
-	repo := d.repository(p)
+	repo := d.readRepository(p)
 	if repo == nil {
 		d.checkIndex(p)
 		return nil, false
@@ -114,7 +114,7 @@ func (d *Disk) Edited(p string) (files []string, known bool) {
 
 	for _, f := range repo.files {
 		file := repo.root + "/" + f.name
-		if !strings.HasPrefix(file+"/", p+"/") || d.unchanged(repo, f) {
+		if !strings.HasPrefix(file+"/", p+"/") || d.isUnchanged(repo, f) {
 			continue
 		}
 		// A deleted file and a submodule have no content to lose.
@@ -127,17 +127,17 @@ func (d *Disk) Edited(p string) (files []string, known bool) {
 
 // checkIndex counts it as a missed look if the index of a path's repository exists and cannot be read.
 func (d *Disk) checkIndex(p string) {
-	repo := d.locate(p)
+	repo := d.findRepository(p)
 	if repo == nil {
 		return
 	}
 
 	if _, err := d.readFile(repo.git+"/index", indexBytesMax); err != nil && !errors.Is(err, ErrAbsent) {
-		_ = d.miss("the Git index can't be read because " + err.Error())
+		_ = d.recordMiss("the Git index can't be read because " + err.Error())
 	}
 }
 
-func within(name string, scope []string) bool {
+func isInScope(name string, scope []string) bool {
 	for _, p := range scope {
 		if p == "" || strings.HasPrefix(name, p) {
 			return true
@@ -150,11 +150,11 @@ type repository struct {
 	root   string // the working tree
 	git    string // the .git directory
 	common string // the .git directory that several working trees share
-	files  []indexed
+	files  []indexEntry
 	tree   []byte // tree object that equals the index, if git has cached it
 }
 
-type indexed struct {
+type indexEntry struct {
 	name             string
 	mode, flags      uint32
 	seconds, nanos   uint32
@@ -165,14 +165,14 @@ type indexed struct {
 // Repository returns the .git directory that all working trees of a directory's repository share, or "" if it finds
 // none.
 func (d *Disk) Repository(dir string) string {
-	if r := d.locate(dir); r != nil {
+	if r := d.findRepository(dir); r != nil {
 		return r.common
 	}
 	return ""
 }
 
-// locate finds the directories of the repository that contains a directory. It returns nil if there is none.
-func (d *Disk) locate(dir string) *repository {
+// findRepository finds the directories of the repository that contains a directory. It returns nil if there is none.
+func (d *Disk) findRepository(dir string) *repository {
 	repo := repository{root: dir}
 	for {
 		isDir, ok := d.IsDir(repo.root + "/.git")
@@ -203,19 +203,19 @@ func (d *Disk) locate(dir string) *repository {
 	return &repo
 }
 
-// repository reads the repository that contains a directory. It returns nil if there is none, or if its configuration
+// readRepository reads the repository that contains a directory. It returns nil if there is none, or if its configuration
 // is unusual.
-func (d *Disk) repository(dir string) *repository {
-	repo := d.locate(dir)
+func (d *Disk) readRepository(dir string) *repository {
+	repo := d.findRepository(dir)
 	if repo == nil {
 		return nil
 	}
-	if config, err := d.Read(repo.common + "/config"); err != nil || !ordinary(config) {
+	if config, err := d.Read(repo.common + "/config"); err != nil || !isSimpleConfig(config) {
 		return nil
 	}
 
 	index, err := d.readFile(repo.git+"/index", indexBytesMax)
-	if err != nil || !repo.read(index.content) {
+	if err != nil || !repo.parseIndex(index.content) {
 		return nil
 	}
 
@@ -229,9 +229,9 @@ func (d *Disk) repository(dir string) *repository {
 	return repo
 }
 
-// ordinary reports whether a repository's configuration is simple: no other working tree, no included files, no other
+// isSimpleConfig reports whether a repository's configuration is simple: no other working tree, no included files, no other
 // object format.
-func ordinary(config string) bool {
+func isSimpleConfig(config string) bool {
 	words := strings.FieldsFunc(strings.ToLower(config), func(r rune) bool {
 		return r <= ' ' || r == '=' || r == '[' || r == ']'
 	})
@@ -240,8 +240,8 @@ func ordinary(config string) bool {
 	})
 }
 
-// read parses an index of version 2, 3 or 4. gitformat-index(5) describes the format.
-func (r *repository) read(index []byte) bool {
+// parseIndex parses an index of version 2, 3 or 4. gitformat-index(5) describes the format.
+func (r *repository) parseIndex(index []byte) bool {
 	if len(index) < headerBytes+hashBytes || string(index[:4]) != "DIRC" {
 		return false
 	}
@@ -253,7 +253,7 @@ func (r *repository) read(index []byte) bool {
 
 	rest := index[headerBytes : len(index)-hashBytes] // the index ends with a checksum
 	previous := ""
-	r.files = make([]indexed, 0, count)
+	r.files = make([]indexEntry, 0, count)
 	for range count {
 		file, size := readEntry(rest, version, previous)
 		if size == 0 || size > len(rest) {
@@ -267,13 +267,13 @@ func (r *repository) read(index []byte) bool {
 }
 
 // readEntry parses an entry of the index, and returns its size with padding. That is 0 for an invalid entry.
-func readEntry(data []byte, version uint32, previousName string) (file indexed, size int) {
+func readEntry(data []byte, version uint32, previousName string) (file indexEntry, size int) {
 	if len(data) < entryBytes {
 		return file, 0
 	}
 
 	field := func(i int) uint32 { return binary.BigEndian.Uint32(data[4*i:]) }
-	file = indexed{
+	file = indexEntry{
 		seconds: field(2),
 		nanos:   field(3),
 		mode:    field(6),
@@ -292,7 +292,7 @@ func readEntry(data []byte, version uint32, previousName string) (file indexed, 
 
 	// In version 4, a name begins with the previous one, without some bytes at its end.
 	if version == 4 {
-		drop, used := offset(data[size:])
+		drop, used := readVarint(data[size:])
 		if used == 0 || drop > len(previousName) {
 			return file, 0
 		}
@@ -344,8 +344,8 @@ func rootTree(b []byte) []byte {
 	return rest[:hashBytes]
 }
 
-// offset reads a variable-length number as in git's packs: every byte except the last has its highest bit set.
-func offset(b []byte) (value, size int) {
+// readVarint reads a variable-length number as in git's packs: every byte except the last has its highest bit set.
+func readVarint(b []byte) (value, size int) {
 	for size < len(b) && size < 5 {
 		c := b[size]
 		value += int(c & 0x7f)
@@ -358,8 +358,8 @@ func offset(b []byte) (value, size int) {
 	return 0, 0
 }
 
-// unchanged reports whether a file on the disk certainly equals its entry in the index.
-func (d *Disk) unchanged(r *repository, f indexed) bool {
+// isUnchanged reports whether a file on the disk certainly equals its entry in the index.
+func (d *Disk) isUnchanged(r *repository, f indexEntry) bool {
 	kind := f.mode & kindMask
 	inConflict := f.flags&stageFlags != 0
 	lacksContent := f.flags&intentToAdd != 0
@@ -370,7 +370,7 @@ func (d *Disk) unchanged(r *repository, f indexed) bool {
 	if f.flags&notOnDisk != 0 {
 		return true
 	}
-	info, err := await(d, func() (fs.FileInfo, error) { return os.Lstat(d.native(r.root + "/" + f.name)) })
+	info, err := await(d, func() (fs.FileInfo, error) { return os.Lstat(d.nativePath(r.root + "/" + f.name)) })
 	if err != nil || info.Mode().IsRegular() != (kind == kindFile) || info.IsDir() {
 		return false
 	}
@@ -387,7 +387,7 @@ func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 	if known[rel] {
 		return true
 	}
-	entries, err := await(d, func() ([]os.DirEntry, error) { return os.ReadDir(d.native(root + "/" + rel)) })
+	entries, err := await(d, func() ([]os.DirEntry, error) { return os.ReadDir(d.nativePath(root + "/" + rel)) })
 	if err != nil {
 		// A file that git does not know cannot be listed either.
 		_, err = d.stat(root + "/" + rel)
@@ -411,7 +411,7 @@ func (d *Disk) allKnown(root, rel string, known map[string]bool) bool {
 func (d *Disk) headTree(r *repository) []byte {
 	commit, _ := d.Read(r.git + "/HEAD")
 	if ref, is := strings.CutPrefix(strings.TrimSpace(commit), "ref: "); is {
-		commit = d.tip(r, ref)
+		commit = d.resolveRef(r, ref)
 	}
 
 	id, err := hex.DecodeString(strings.TrimSpace(commit))
@@ -419,7 +419,7 @@ func (d *Disk) headTree(r *repository) []byte {
 		return nil
 	}
 
-	text, _ := await(d, func() (string, error) { return d.commit(r, id), nil })
+	text, _ := await(d, func() (string, error) { return d.readCommit(r, id), nil })
 	if i := strings.IndexByte(text, 0); i >= 0 { // skip the header: "commit", the length and a zero byte
 		text = text[i+1:]
 	}
@@ -432,8 +432,8 @@ func (d *Disk) headTree(r *repository) []byte {
 	return tree
 }
 
-// tip returns the commit that a reference names, or "".
-func (d *Disk) tip(r *repository, ref string) string {
+// resolveRef returns the commit that a reference names, or "".
+func (d *Disk) resolveRef(r *repository, ref string) string {
 	if commit, err := d.Read(r.common + "/" + ref); err == nil {
 		return commit
 	}
@@ -446,21 +446,21 @@ func (d *Disk) tip(r *repository, ref string) string {
 	return before[strings.LastIndexByte(before, '\n')+1:]
 }
 
-// commit returns the text of a commit, or "" if it is not found or is stored as a delta. It runs within [await].
-func (d *Disk) commit(r *repository, id []byte) string {
+// readCommit returns the text of a commit, or "" if it is not found or is stored as a delta. It runs within [await].
+func (d *Disk) readCommit(r *repository, id []byte) string {
 	name := hex.EncodeToString(id)
 	if f, err := d.open(r.common + "/objects/" + name[:2] + "/" + name[2:]); err == nil {
 		defer f.Close()
 		return inflate(f)
 	}
 
-	packs, _ := os.ReadDir(d.native(r.common + "/objects/pack"))
+	packs, _ := os.ReadDir(d.nativePath(r.common + "/objects/pack"))
 	for _, p := range packs {
 		base, isIndex := strings.CutSuffix(p.Name(), ".idx")
 		if !isIndex {
 			continue
 		}
-		if text := d.packed(r.common+"/objects/pack/"+base, id); text != "" {
+		if text := d.readPackedCommit(r.common+"/objects/pack/"+base, id); text != "" {
 			return text
 		}
 	}
@@ -477,9 +477,9 @@ func inflate(from io.Reader) string {
 	return string(text)
 }
 
-// packed returns the text of a commit in a pack. gitformat-pack(5) describes the pack's index: a table of 256 counts,
+// readPackedCommit returns the text of a commit in a pack. gitformat-pack(5) describes the pack's index: a table of 256 counts,
 // the sorted hashes, a checksum of four bytes for each, and the offsets.
-func (d *Disk) packed(pack string, id []byte) string {
+func (d *Disk) readPackedCommit(pack string, id []byte) string {
 	idx, err := d.open(pack + ".idx")
 	if err != nil {
 		return ""
@@ -514,11 +514,11 @@ func (d *Disk) packed(pack string, id []byte) string {
 	}
 
 	offsetsAt := hashesAt + (hashBytes+4)*count(math.MaxUint8)
-	return d.packedAt(pack, word(offsetsAt+4*(from+int64(at))))
+	return d.readPackedCommitAt(pack, word(offsetsAt+4*(from+int64(at))))
 }
 
-// packedAt returns the text of the commit at an offset of a pack. A header with its type and length precedes it.
-func (d *Disk) packedAt(pack string, at int64) string {
+// readPackedCommitAt returns the text of the commit at an offset of a pack. A header with its type and length precedes it.
+func (d *Disk) readPackedCommitAt(pack string, at int64) string {
 	// With its highest bit set, the number points into a table of large offsets, which is not read.
 	if at>>31 != 0 {
 		return ""

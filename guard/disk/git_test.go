@@ -44,7 +44,7 @@ func FuzzIndex(f *testing.F) {
 		for _, flags := range []uint16{0, extendedFlag} {
 			b := encodeGitIndex(version, flags, "a", "b/c")
 			r := repository{}
-			if !r.read(b) || len(r.files) != 2 || r.files[0].name != "a" || len(r.tree) != 20 {
+			if !r.parseIndex(b) || len(r.files) != 2 || r.files[0].name != "a" || len(r.tree) != 20 {
 				f.Fatalf("an index of version %d is read as %+v", version, r)
 			}
 			f.Add(b)
@@ -53,7 +53,7 @@ func FuzzIndex(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := repository{}
-		if r.read(b) && len(r.files) > len(b)/62 {
+		if r.parseIndex(b) && len(r.files) > len(b)/62 {
 			t.Fatalf("%d bytes have %d files", len(b), len(r.files))
 		}
 	})

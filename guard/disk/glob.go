@@ -106,7 +106,7 @@ func (s *search) list(dir string) []os.DirEntry {
 		return nil
 	}
 
-	entries, _ := await(s.Disk, func() ([]os.DirEntry, error) { return readDir(s.native(dir), entriesMax) })
+	entries, _ := await(s.Disk, func() ([]os.DirEntry, error) { return readDir(s.nativePath(dir), entriesMax) })
 	s.entries += len(entries)
 	s.cut = s.cut || s.entries > entriesMax || s.missed != nil
 	return entries

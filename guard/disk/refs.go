@@ -4,7 +4,7 @@ import "strings"
 
 // WorkingTree returns the root of the working tree that contains a directory, or "".
 func (d *Disk) WorkingTree(dir string) string {
-	if r := d.locate(dir); r != nil {
+	if r := d.findRepository(dir); r != nil {
 		return r.root
 	}
 	return ""
@@ -12,7 +12,7 @@ func (d *Disk) WorkingTree(dir string) string {
 
 // Branch returns the branch that is checked out in a directory, or "".
 func (d *Disk) Branch(dir string) string {
-	r := d.locate(dir)
+	r := d.findRepository(dir)
 	if r == nil {
 		return ""
 	}
@@ -24,7 +24,7 @@ func (d *Disk) Branch(dir string) string {
 
 // Branches returns the local branches of a directory's repository.
 func (d *Disk) Branches(dir string) (branches []string) {
-	r := d.locate(dir)
+	r := d.findRepository(dir)
 	if r == nil {
 		return nil
 	}
@@ -43,7 +43,7 @@ func (d *Disk) Branches(dir string) (branches []string) {
 // It does not follow includes.
 func (d *Disk) GitConfig(dir string) map[string][]string {
 	settings := map[string][]string{}
-	r := d.locate(dir)
+	r := d.findRepository(dir)
 	if r == nil {
 		return settings
 	}

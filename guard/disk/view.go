@@ -22,9 +22,9 @@ func (v View) Has(p string) bool {
 }
 
 // names returns the names that the files add to a directory. A name may occur several times.
-func (v View) names(folder string) (names []string) {
+func (v View) names(dir string) (names []string) {
 	for p := range v.Files {
-		if rest, ok := strings.CutPrefix(p, strings.TrimSuffix(folder, "/")+"/"); ok {
+		if rest, ok := strings.CutPrefix(p, strings.TrimSuffix(dir, "/")+"/"); ok {
 			name, _, _ := strings.Cut(rest, "/")
 			names = append(names, name)
 		}
@@ -32,8 +32,8 @@ func (v View) names(folder string) (names []string) {
 	return names
 }
 
-// laid reports whether the view has a file or directory at a path. It hides a link that the disk has there.
-func (d *Disk) laid(p string) (dir, ok bool) {
+// statInView reports whether the view has a file or directory at a path. It hides a link that the disk has there.
+func (d *Disk) statInView(p string) (dir, ok bool) {
 	if d == nil {
 		return false, false
 	}
@@ -45,8 +45,8 @@ func (d *Disk) laid(p string) (dir, ok bool) {
 	return !file, d.view.Has(p) || paths.Under(d.project, p)
 }
 
-// actual returns the path on this machine for a path of the call.
-func (d *Disk) actual(p string) string {
+// actualPath returns the path on this machine for a path of the call.
+func (d *Disk) actualPath(p string) string {
 	if rest, ok := strings.CutPrefix(p, d.project); ok && d.view.Checkout != "" && (rest == "" || rest[0] == '/') {
 		return d.view.Checkout + rest
 	}

@@ -80,13 +80,13 @@ func (e *Engine) Analyze(
 		if recover() != nil {
 			work.unreadable = true
 			result.DryRun = false
-			work.conclude()
+			work.writeResult()
 		}
 	}()
 
 	work.readInput()
 	work.findEffects()
-	work.conclude()
+	work.writeResult()
 	return result
 }
 
@@ -112,8 +112,8 @@ type call struct {
 	result *outcome.Analysis
 }
 
-// conclude writes the effects, conditions and amounts to the result.
-func (c *call) conclude() {
+// writeResult writes the effects, conditions and amounts to the result.
+func (c *call) writeResult() {
 	if c.unreadable {
 		c.findings = append(c.findings, guard.Finding{Effect: guard.UnknownCode()})
 	}

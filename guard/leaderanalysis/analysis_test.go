@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-const shopFolders = `{"dir":"/home/ada/shop","home":"/home/ada"}`
+const shopDirs = `{"dir":"/home/ada/shop","home":"/home/ada"}`
 
 func defaultPolicy() *constitution.Policy {
 	return fsmtest.New(1, 1, fsmtest.DefaultRules).Document.Constitution.Policy(nil)
@@ -108,7 +108,7 @@ func TestAnalyze_VerdictsUnderDefaultRules(t *testing.T) {
 		{bash + `@?`, "", "none"},
 		{bash + harmful + `,"to":"suspended"`, "", "none"},
 
-		{write + `"/home/ada/shop/a.go"},"folders":@0`, shopFolders, "allow"},
+		{write + `"/home/ada/shop/a.go"},"folders":@0`, shopDirs, "allow"},
 		{write + `"/srv/shop/a.go"}`, "", "allow folders"},
 		{write + `"/etc/sudoers"}`, "", "deny folders"},
 		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny folders"},
@@ -347,7 +347,7 @@ func TestGuardVersion(t *testing.T) {
 
 			fields := fmt.Sprintf(`"tool":%s,"input":%s`, c.Event["tool_name"], c.Event["tool_input"])
 			if i%2 == 0 {
-				fields += `,"folders":` + shopFolders
+				fields += `,"folders":` + shopDirs
 			}
 			found := analyzeStep(t, analyzer, fields)
 			if _, err := found.Check(); err != nil {
@@ -363,11 +363,11 @@ func TestGuardVersion(t *testing.T) {
 }
 
 func FuzzAnalyze(f *testing.F) {
-	f.Add(`{"command":"rm -rf /","amount":5}`, shopFolders)
+	f.Add(`{"command":"rm -rf /","amount":5}`, shopDirs)
 	f.Add(`{"path":"/a/.b/c","x":{"entropy":{"entropy":1}}}`, `{"dir":"C:\\a"}`)
 	engine, policy := NewEngine(), refundPolicy()
-	f.Fuzz(func(t *testing.T, input, folders string) {
-		data, attachments := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, folders)
+	f.Fuzz(func(t *testing.T, input, dirs string) {
+		data, attachments := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, dirs)
 		found := engine.Analyze(policy, data, attachments, noon, nil)
 		if _, err := found.Check(); err != nil {
 			t.Fatal(err)

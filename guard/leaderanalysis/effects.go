@@ -17,57 +17,57 @@ import (
 )
 
 const (
-	folderBytesMax = 1024
-	madeUpHome     = "/home/u"
+	dirBytesMax = 1024
+	madeUpHome  = "/home/u"
 )
 
-// folders says where a call runs.
-type folders struct{ dir, project, home string }
+// directories says where a call runs.
+type directories struct{ dir, project, home string }
 
-func madeUpFolders(home string) folders {
-	return folders{dir: home + "/project", project: home + "/project", home: home}
+func placeholderDirs(home string) directories {
+	return directories{dir: home + "/project", project: home + "/project", home: home}
 }
 
 // findEffects runs the guard.
 func (c *call) findEffects() {
 	c.result.DryRun = !c.unreadable && guard.IsDryRun(c.declared, c.arguments)
 
-	if c.folders.Kind() == pci.NullKind {
-		c.examineWithoutFolders("")
+	if c.dirs.Kind() == pci.NullKind {
+		c.examineWithoutDirs("")
 		return
 	}
 
-	text, _ := c.jsonOf(c.folders) // a missing attachment is not valid
-	claimed, valid := parseFolders(text)
+	text, _ := c.jsonOf(c.dirs) // a missing attachment is not valid
+	claimed, valid := parseDirs(text)
 	if !valid {
 		c.findings = append(c.findings, guard.Finding{Effect: guard.UnknownCode()})
-		c.examineWithoutFolders("")
+		c.examineWithoutDirs("")
 		return
 	}
 
 	// A container may really work in / or /etc. But saying so must not turn the system into a project.
 	c.findings = c.examine(claimed)
-	if isSystemFolder(claimed.project) || isSystemFolder(claimed.home) {
-		c.examineWithoutFolders(claimed.dir)
+	if isSystemDir(claimed.project) || isSystemDir(claimed.home) {
+		c.examineWithoutDirs(claimed.dir)
 	}
 }
 
-// parseFolders reads data.folders. Only dir is required.
-func parseFolders(text string) (claimed folders, valid bool) {
+// parseDirs reads data.folders. Only dir is required.
+func parseDirs(text string) (claimed directories, valid bool) {
 	value, err := parse(text)
 	if err != nil {
-		return folders{}, false
+		return directories{}, false
 	}
 
 	fields := pci.ReadObject(value)
-	claimed.dir = fields.Text("dir", folderBytesMax)
-	claimed.project = cmp.Or(fields.OptionalText("project", folderBytesMax), claimed.dir)
-	claimed.home = cmp.Or(fields.OptionalText("home", folderBytesMax), madeUpHome)
+	claimed.dir = fields.Text("dir", dirBytesMax)
+	claimed.project = cmp.Or(fields.OptionalText("project", dirBytesMax), claimed.dir)
+	claimed.home = cmp.Or(fields.OptionalText("home", dirBytesMax), madeUpHome)
 
 	valid = fields.Done() == nil
-	for _, folder := range []string{claimed.dir, claimed.project, claimed.home} {
-		isPlain := mark.Clean(folder) == folder && !strings.ContainsFunc(folder, unicode.IsControl)
-		valid = valid && isPlain && path.IsAbs(paths.Unix(folder))
+	for _, directory := range []string{claimed.dir, claimed.project, claimed.home} {
+		isPlain := mark.Clean(directory) == directory && !strings.ContainsFunc(directory, unicode.IsControl)
+		valid = valid && isPlain && path.IsAbs(paths.Unix(directory))
 	}
 	return claimed, valid
 }
@@ -78,20 +78,20 @@ var (
 		"/sys /system /usr/bin /usr/lib /usr/local/bin /usr/sbin /var/log /var/spool")
 )
 
-// isSystemFolder reports whether a directory belongs to the operating system. Projects are common in /usr/src, /var/www
+// isSystemDir reports whether a directory belongs to the operating system. Projects are common in /usr/src, /var/www
 // and /var/lib/jenkins, so those do not count.
-func isSystemFolder(folder string) bool {
-	folder = strings.ToLower(paths.Unix(folder))
+func isSystemDir(dir string) bool {
+	dir = strings.ToLower(paths.Unix(dir))
 	for _, tree := range systemTrees {
-		if rest, found := strings.CutPrefix(folder, tree); found && (rest == "" || rest[0] == '/') {
+		if rest, found := strings.CutPrefix(dir, tree); found && (rest == "" || rest[0] == '/') {
 			return true
 		}
 	}
-	return slices.Contains(systemRoots, folder)
+	return slices.Contains(systemRoots, dir)
 }
 
 // examine returns what the call does in some directories, and notes its programs.
-func (c *call) examine(at folders) (findings []guard.Finding) {
+func (c *call) examine(at directories) (findings []guard.Finding) {
 	named := guard.Call{
 		Tool:     c.tool,
 		Input:    c.arguments,
@@ -114,18 +114,18 @@ func (c *call) examine(at folders) (findings []guard.Finding) {
 	return findings
 }
 
-// examineWithoutFolders examines a command in a made-up project. A file tool names absolute paths, which would all lie
+// examineWithoutDirs examines a command in a made-up project. A file tool names absolute paths, which would all lie
 // outside that project. So it gets only the effects that it has even if its file is in the project.
 // Relative paths begin at dir if that is a system directory. It may be "".
-func (c *call) examineWithoutFolders(dir string) {
+func (c *call) examineWithoutDirs(dir string) {
 	files, isFileTool := guard.Files(c.tool, c.arguments)
-	at := madeUpFolders(madeUpHome)
+	at := placeholderDirs(madeUpHome)
 	if i := slices.IndexFunc(files, func(file string) bool { return path.IsAbs(paths.Unix(file)) }); i >= 0 {
-		at = foldersAround(paths.Unix(files[i]))
+		at = dirsAround(paths.Unix(files[i]))
 	}
 
-	projectIsGuess := at != madeUpFolders(at.home)
-	if dir != "" && isSystemFolder(dir) {
+	projectIsGuess := at != placeholderDirs(at.home)
+	if dir != "" && isSystemDir(dir) {
 		at.dir = dir
 	}
 
@@ -147,14 +147,14 @@ func (c *call) examineWithoutFolders(dir string) {
 // usualHome matches a home directory of Linux, macOS or Windows at the start of a path.
 var usualHome = regexp.MustCompile(`^/(root|(home|(c/)?Users)/[^/]+)(/|$)`)
 
-// foldersAround returns directories in which a file belongs to the project, unless no project could contain it.
-func foldersAround(file string) folders {
+// dirsAround returns directories in which a file belongs to the project, unless no project could contain it.
+func dirsAround(file string) directories {
 	home := cmp.Or(strings.TrimSuffix(usualHome.FindString(file), "/"), madeUpHome)
 
 	// A hidden directory, such as .ssh or .git, is not the root of a project.
 	project, _, _ := strings.Cut(path.Dir(file), "/.")
-	if project == "" || project == home || isSystemFolder(project) {
-		return madeUpFolders(home)
+	if project == "" || project == home || isSystemDir(project) {
+		return placeholderDirs(home)
 	}
-	return folders{dir: project, project: project, home: home}
+	return directories{dir: project, project: project, home: home}
 }

@@ -14,10 +14,10 @@ const workBytesMax = 3 * attachment.TextBytesMax
 
 // step has the parts of a session.transition that the analysis reads. A missing field is null.
 type step struct {
-	data                        pci.Value
-	tool                        string
-	to, input, folders, amounts pci.Value
-	attachments                 map[[sha256.Size]byte]string
+	data                     pci.Value
+	tool                     string
+	to, input, dirs, amounts pci.Value
+	attachments              map[[sha256.Size]byte]string
 }
 
 func readStep(data pci.Value, attachments []attachment.Attachment) *step {
@@ -33,7 +33,7 @@ func readStep(data pci.Value, attachments []attachment.Attachment) *step {
 		case "input":
 			signed.input = field.Value
 		case "folders":
-			signed.folders = field.Value
+			signed.dirs = field.Value
 		case "amounts":
 			signed.amounts = field.Value
 		}

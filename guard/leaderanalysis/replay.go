@@ -56,7 +56,7 @@ func (e *Engine) Replay(
 		return "", fmt.Errorf("%w: the leader accepted an input that contains a digest", ErrDiffers)
 	}
 
-	_, hasDirectories := signed.jsonOf(signed.folders)
+	_, hasDirectories := signed.jsonOf(signed.dirs)
 	repeated := e.Analyze(policy, data, attachments, signedMicros, nil)
 	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {

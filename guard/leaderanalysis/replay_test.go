@@ -43,7 +43,7 @@ func TestReplay(t *testing.T) {
 		"private":        {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, honest, Private},
 		"dropped":        {attached, 2, 2, func(recorded) recorded { return nil }, differs},
 	} {
-		data, attachments := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shopFolders)
+		data, attachments := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shopDirs)
 		entry := c.record(New(policy).Analyze(data, attachments[:c.leader], noon))
 		got, err := NewEngine().Replay(policy, data, attachments[:c.auditor], noon, entry)
 		if got != c.want || errors.Is(err, ErrDiffers) != (c.want == differs) {

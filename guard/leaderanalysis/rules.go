@@ -28,7 +28,7 @@ func (c *call) evaluateRules() {
 	decision := effect.Decide(c.policy.Rules, effect.Call{
 		Tool:    c.tool,
 		Effects: effect.Union(evidence.Signed, evidence.Added()),
-		Clears:  evaluated.clears,
+		Clears:  evaluated.rulesOut,
 	})
 
 	c.result.Amounts = c.readAmounts(decision.Counted)
@@ -48,8 +48,8 @@ type conditions struct {
 	holds  map[string]bool // by ID
 }
 
-// clears reports whether the input shows that a rule's condition is false.
-func (c *conditions) clears(rule *effect.Rule) bool {
+// rulesOut reports whether the input shows that a rule's condition is false.
+func (c *conditions) rulesOut(rule *effect.Rule) bool {
 	if holds, known := c.holds[rule.When.ID]; known {
 		return !holds
 	}

@@ -60,7 +60,7 @@ func SplitOrigin(detail string) (where effect.Place, name string) {
 func Parts(text string) iter.Seq2[string, *Mark] {
 	return func(yield func(string, *Mark) bool) {
 		for text != "" {
-			at := next(text)
+			at := indexOfMark(text)
 			if at > 0 && !yield(text[:at], nil) {
 				return
 			}
@@ -80,8 +80,8 @@ func Parts(text string) iter.Seq2[string, *Mark] {
 	}
 }
 
-// next returns the index of the first mark, or the length of the text.
-func next(text string) int {
+// indexOfMark returns the index of the first mark, or the length of the text.
+func indexOfMark(text string) int {
 	for at := 0; ; at++ {
 		i := strings.IndexByte(text[at:], 0xEE) // the first byte of U+E000
 		if i < 0 {
@@ -118,7 +118,7 @@ func Only(text string) (Mark, bool) {
 
 // Replace replaces each mark with f's result.
 func Replace(text string, f func(Mark) string) string {
-	if next(text) == len(text) {
+	if indexOfMark(text) == len(text) {
 		return text
 	}
 

@@ -89,7 +89,7 @@ func (c *Call) authorOfResult(arguments []string, complete bool) author {
 	switch {
 	case class == foreign, class == web, class == command && connects:
 		return strangers
-	case !complete, runsUnknownProgram, c.retells(arguments):
+	case !complete, runsUnknownProgram, c.mayRepeatOutsideText(arguments):
 		return unvouched
 	case match.Any(c.Programs, "git"):
 		return contributors
@@ -97,9 +97,9 @@ func (c *Call) authorOfResult(arguments []string, complete bool) author {
 	return owner
 }
 
-// retells reports whether a result from this machine may repeat outside text. Our log has the targets of held calls.
+// mayRepeatOutsideText reports whether a result from this machine may repeat outside text. Our log has the targets of held calls.
 // Agent CLIs put a long result into a file, so an attacker could otherwise make a text local by padding it.
-func (c *Call) retells(arguments []string) bool {
+func (c *Call) mayRepeatOutsideText(arguments []string) bool {
 	namesSavedResult := func(argument string) bool { return match.Contains(argument, "/tool-results", "/tool-output") }
 	return c.class() == retelling || match.Any(c.Programs, "bizra") || slices.ContainsFunc(arguments, namesSavedResult)
 }
@@ -110,8 +110,8 @@ func (c *Call) mayStoreInput() bool {
 	return changes && (c.class() == command || c.class() == builtIn)
 }
 
-// isAct reports whether an effect of the call changes or sends something beyond this machine.
-func (c *Call) isAct(finding guard.Finding) bool {
+// isOutwardEffect reports whether an effect of the call changes or sends something beyond this machine.
+func (c *Call) isOutwardEffect(finding guard.Finding) bool {
 	if finding.Does == effect.Read {
 		return false
 	}
@@ -126,26 +126,26 @@ func (c *Call) isAct(finding guard.Finding) bool {
 // staysLocal reports whether a tool runs code or edits files, and is known to act only on this machine.
 func (c *Call) staysLocal() bool {
 	actsElsewhere := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool {
-		return c.isAct(f) && (f.Where == effect.Remote || f.Where == effect.UnknownPlace)
+		return c.isOutwardEffect(f) && (f.Where == effect.Remote || f.Where == effect.UnknownPlace)
 	})
 	return !actsElsewhere && guard.NamesLocalWork(c.Tool, c.Input)
 }
 
 // mayOnlyOpen reports whether nothing says that a tool changes anything, as for a browser's navigate.
 func (c *Call) mayOnlyOpen() bool {
-	isKnownAct := func(f guard.Finding) bool { return c.isAct(f) && f.What != effect.UnknownNoun }
+	isKnownAct := func(f guard.Finding) bool { return c.isOutwardEffect(f) && f.What != effect.UnknownNoun }
 	return !slices.ContainsFunc(c.Findings, isKnownAct) && !slices.ContainsFunc(wordsOfName(c.Tool), isChangingVerb)
 }
 
 // Acts reports whether the call changes or sends something beyond this machine. It may have no targets.
-func (c *Call) Acts() bool { return slices.ContainsFunc(c.Findings, c.isAct) }
+func (c *Call) Acts() bool { return slices.ContainsFunc(c.Findings, c.isOutwardEffect) }
 
 // Mark returns findings of a call that has noise. Its acts get [effect.Outside], and come first so that a proof has
 // room for them. A call that only opens a link sends data with it.
 func (c *Call) Mark(findings []guard.Finding) []guard.Finding {
 	var marked, others []guard.Finding
 	for _, finding := range findings {
-		if c.isAct(finding) {
+		if c.isOutwardEffect(finding) {
 			finding.Origin = effect.Outside
 			marked = append(marked, finding)
 		} else {
@@ -241,7 +241,7 @@ func (c *Call) addDoubtfulAddresses(list *targetList) {
 		if len(strings.Fields(value)) > 1 && meaning != mayHaveNoVerb {
 			continue
 		}
-		for _, text := range addresses(value, evidentHost) {
+		for _, text := range findAddresses(value, evidentHost) {
 			list.add(Target{Kind: Address, Text: text})
 		}
 	}
@@ -280,7 +280,7 @@ func (c *Call) addDestinations(list *targetList) {
 // spelledAddresses returns the sorted addresses in a command. It also reads each word as a program would, because
 // quotes, escapes and numbers such as 0xcb007107 spell a host too.
 func spelledAddresses(script string) []string {
-	spelled := addresses(script, anyHost)
+	spelled := findAddresses(script, anyHost)
 
 	unquoted := strings.NewReplacer(`"`, "", "'", "", `\`, "").Replace(script)
 	endsWord := func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune("=,;&|<>()", r) }
@@ -323,7 +323,7 @@ func (l *targetList) add(target Target) {
 
 // addArgument adds the addresses in an argument as targets of a kind, or else the argument as a name.
 func (l *targetList) addArgument(value string, kind Kind, mayBeName bool) {
-	found := addresses(value, evidentHost)
+	found := findAddresses(value, evidentHost)
 	for _, text := range found {
 		l.add(Target{Kind: kind, Text: text})
 	}
@@ -351,7 +351,7 @@ func (l *targetList) addLink(link string) {
 
 	l.cut = l.cut || len(link) > TextBytesMax
 	l.add(Target{Kind: Link, Text: publicHost(link), link: known})
-	for _, text := range addresses(link[:min(len(link), TextBytesMax)], evidentHost) {
+	for _, text := range findAddresses(link[:min(len(link), TextBytesMax)], evidentHost) {
 		l.add(Target{Kind: Link, Text: text, link: known})
 	}
 }

@@ -126,7 +126,7 @@ func (m *Memory) Learn(lesson *Observation) {
 		}
 
 		merged := merge(m.part(number), seen, func(stored entry, origins Origin) entry {
-			return stored.with(entry{origins: admit(stored.origins, origins, head), source: head.Sources})
+			return stored.with(entry{origins: newOrigins(stored.origins, origins, head), source: head.Sources})
 		})
 		if !slices.Equal(merged, m.part(number)) {
 			changed[number] = merged
@@ -153,8 +153,8 @@ func (m *Memory) Learn(lesson *Observation) {
 	m.putHead(head)
 }
 
-// admit returns the origins that a new sighting adds to the stored ones.
-func admit(stored, seen Origin, head head) Origin {
+// newOrigins returns the origins that a new sighting adds to the stored ones.
+func newOrigins(stored, seen Origin, head head) Origin {
 	if !head.ReadOutside {
 		seen &^= written // no stranger can have dictated it
 	} else if seen&Local != 0 {

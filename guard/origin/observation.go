@@ -37,20 +37,20 @@ func (k Key) hash(domain byte, texts ...string) Hash {
 	return Hash(binary.LittleEndian.Uint64(sum[:]))
 }
 
-func (k Key) ofTarget(target Target) Hash {
+func (k Key) hashTarget(target Target) Hash {
 	if target.Kind == Name {
 		return k.hash(ofName, slices.Collect(words(target.Text))...)
 	}
 	return k.hash(ofAddress, target.Text)
 }
 
-func (k Key) ofLink(link string) Hash { return k.hash(ofLink, slices.Collect(words(link))...) }
+func (k Key) hashLink(link string) Hash { return k.hash(ofLink, slices.Collect(words(link))...) }
 
 // Hashes returns what [FromApproval] needs to know about the targets of a call.
 func (k Key) Hashes(targets []Target) (hashes []Hash) {
 	for _, target := range targets {
 		if target.Kind != Unrated {
-			hashes = append(hashes, k.ofTarget(target))
+			hashes = append(hashes, k.hashTarget(target))
 		}
 	}
 	return hashes
@@ -101,7 +101,7 @@ func FromResult(key Key, call *Call, output []byte) *Observation {
 	// A result does not vouch for an address of its own call. Otherwise `echo` would make any address local.
 	echoed := map[string]bool{}
 	for _, argument := range arguments {
-		for _, address := range addresses(argument, anyHost) {
+		for _, address := range findAddresses(argument, anyHost) {
 			echoed[address] = true
 		}
 	}
@@ -124,7 +124,7 @@ func FromResult(key Key, call *Call, output []byte) *Observation {
 	if call.FromSDK && call.Declared != nil && call.Declared.IdempotentMillis > 0 {
 		for _, target := range call.Targets() {
 			if target.Kind == Name {
-				lesson.add(Field, key.ofTarget(target))
+				lesson.add(Field, key.hashTarget(target))
 			}
 		}
 	}
@@ -167,7 +167,7 @@ func (l *Observation) addLinks(texts []string) {
 	for _, text := range texts {
 		for token := range strings.FieldsFuncSeq(text, endsLink) {
 			if _, link, found := strings.Cut(token, "://"); found && publicHost(token) != "" {
-				l.add(Prose, l.key.ofLink(link))
+				l.add(Prose, l.key.hashLink(link))
 			}
 		}
 	}
@@ -181,7 +181,7 @@ func (l *Observation) addAddresses(origin Origin, texts []string, except map[str
 	}
 
 	for _, text := range texts {
-		for _, address := range addresses(text, hosts) {
+		for _, address := range findAddresses(text, hosts) {
 			if !except[address] {
 				l.add(origin, l.key.hash(ofAddress, address))
 			}

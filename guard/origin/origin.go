@@ -28,7 +28,7 @@ const (
 	// one after outside text, which may have been saved or checked out. It ranks below Prose, whichever came first.
 	Exposed
 
-	// These are no origins, and [admit] decides what they mean.
+	// These are no origins, and [newOrigins] decides what they mean.
 	written // the agent has put the address into a call that may store it
 	printed // the address is in output that nobody vouches for
 
@@ -116,11 +116,11 @@ func (m *Memory) isNoise(target Target, head head) bool {
 }
 
 func (m *Memory) hasLink(link string) bool {
-	return m.findPhrase(link).origins&Prose != 0 || m.find(m.key.ofLink(link)).origins != Nowhere
+	return m.findPhrase(link).origins&Prose != 0 || m.find(m.key.hashLink(link)).origins != Nowhere
 }
 
 func (m *Memory) lookUp(target Target, suffixes SuffixList) entry {
-	found := m.find(m.key.ofTarget(target))
+	found := m.find(m.key.hashTarget(target))
 	switch {
 	case found.origins != Nowhere, target.Kind == Unrated:
 		return found

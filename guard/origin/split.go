@@ -33,7 +33,7 @@ func Split(output []byte) Parts {
 		return split.Parts
 	}
 
-	split.text(string(output), 0)
+	split.addText(string(output), 0)
 	for _, key := range split.keys {
 		split.sort(key)
 	}
@@ -74,8 +74,8 @@ func (v value) isBlock() bool {
 var wrappers = strings.Fields(`stdout stderr output result error llmContent returnDisplay text_result_for_llm
 	textResultForLlm structuredContent`)
 
-// text adds a text that is within a number of JSON strings.
-func (s *splitter) text(text string, wrappings int) {
+// addText adds a text that is within a number of JSON strings.
+func (s *splitter) addText(text string, wrappings int) {
 	mayBeJSON := wrappings < wrappingsMax && match.HasPrefix(strings.TrimSpace(text), "{", "[", `"`)
 	if !mayBeJSON || !json.Valid([]byte(text)) {
 		s.keep(&s.Prose, text)
@@ -130,7 +130,7 @@ func (s *splitter) decode(decoder *json.Decoder, depth int) (decoded value, with
 // unwrap adds a value that may still be the protocol's. A short text in it is the whole result, and so no field.
 func (s *splitter) unwrap(wrapped value, wrappings int) {
 	if wrapped.isString {
-		s.text(wrapped.text, wrappings+1)
+		s.addText(wrapped.text, wrappings+1)
 		return
 	}
 
@@ -145,19 +145,19 @@ func (s *splitter) unwrap(wrapped value, wrappings int) {
 			match.In(child.name, wrappers...) && (wrappings == 0 || hasExitCode):
 			s.unwrap(child, wrappings)
 		default:
-			s.data(child)
+			s.addData(child)
 		}
 	}
 }
 
-// data adds a value of the tool's own. JSON in its strings is not decoded, because a stranger may have written it.
-func (s *splitter) data(own value) {
+// addData adds a value of the tool's own. JSON in its strings is not decoded, because a stranger may have written it.
+func (s *splitter) addData(own value) {
 	if own.name != "" {
 		s.keys = append(s.keys, own.name)
 	}
 	s.sort(own.text)
 	for _, child := range own.children {
-		s.data(child)
+		s.addData(child)
 	}
 }
 

@@ -64,8 +64,8 @@ var accountNumber = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[a-z]{2}\d{2}[a-z]{0,4}\d{8,26}\b`)
 })
 
-// addresses returns the mail addresses, public hosts and account numbers in a text, in lower case.
-func addresses(text string, hosts hostForm) (found []string) {
+// findAddresses returns the mail addresses, public hosts and account numbers in a text, in lower case.
+func findAddresses(text string, hosts hostForm) (found []string) {
 	isSeparator := func(r rune) bool {
 		return (!isAlphanumeric(r) && !strings.ContainsRune("_.+@-", r)) || isUnspaced(r)
 	}

@@ -20,11 +20,11 @@ var agentNames = slices.Concat(agents.Names(), strings.Fields(`cursor kilocode k
 func withAgents(table string) string {
 	var settings, credentials []string
 	for _, cli := range agents.All() {
-		folder := "~/" + cli.Dir
-		settings = append(settings, folder, folder+"/"+cli.UserHook, cli.ProjectHook)
+		dir := "~/" + cli.Dir
+		settings = append(settings, dir, dir+"/"+cli.UserHook, cli.ProjectHook)
 		settings = append(settings, cli.ProjectSettings...)
 		for _, file := range cli.UserSettings {
-			settings = append(settings, folder+"/"+file)
+			settings = append(settings, dir+"/"+file)
 		}
 
 		if cli.ManagedHook != "" {
@@ -57,9 +57,9 @@ func (m *Map) IsSecretSetting(abs string) bool {
 
 var allowListWords = lexicon.List("allow-list-words")
 
-// listsAllowed reports whether the name of a hidden file says that it restricts commands, such as
+// namesAllowlist reports whether the name of a hidden file says that it restricts commands, such as
 // .command-allowlist.json.
-func listsAllowed(base string) bool {
+func namesAllowlist(base string) bool {
 	ext := path.Ext(base)
 	if !strings.HasPrefix(base, ".") || !isSettingsFormat(ext) {
 		return false
@@ -73,24 +73,24 @@ func isSettingsFormat(ext string) bool {
 	return match.In(ext, ".json", ".jsonc", ".toml", ".yaml", ".yml")
 }
 
-// restricts reports whether a file controls what an agent may do. These are the settings, permissions and hooks of any
+// restrictsAgent reports whether a file controls what an agent may do. These are the settings, permissions and hooks of any
 // agent, and the files in which checks store approvals.
-func restricts(segments []string) bool {
-	folders := segments[:len(segments)-1]
+func restrictsAgent(segments []string) bool {
+	dirs := segments[:len(segments)-1]
 	base := segments[len(segments)-1]
-	if listsAllowed(base) {
+	if namesAllowlist(base) {
 		return true
 	}
 
 	ext := path.Ext(base)
 	stem := strings.TrimSuffix(base, ext)
-	for i, folder := range folders {
-		name, hidden := strings.CutPrefix(folder, ".")
+	for i, dir := range dirs {
+		name, hidden := strings.CutPrefix(dir, ".")
 		if !hidden || name == "git" || name == "github" {
 			continue
 		}
 
-		below := folders[i+1:]
+		below := dirs[i+1:]
 		if slices.Contains(agentNames, name) && isAgentSetting(below, stem, ext) {
 			return true
 		}

@@ -40,13 +40,13 @@ func (m *Map) IsDevDocument(abs string) bool {
 
 // LoginDirs returns the directories in which `bizra login` may store contexts. It omits the directory of `bizra dev`,
 // because agents may use its logins.
-func (m *Map) LoginDirs() (folders []string) {
+func (m *Map) LoginDirs() (dirs []string) {
 	for _, dir := range m.own {
 		if !slices.Contains(m.dev, dir) {
-			folders = append(folders, dir+"/contexts")
+			dirs = append(dirs, dir+"/contexts")
 		}
 	}
-	return folders
+	return dirs
 }
 
 // appendLowerNames appends the elements of a path, in lower case.
@@ -100,8 +100,8 @@ func Expands(pattern, name string) bool {
 	return matches && (!strings.HasPrefix(name, ".") || pattern[0] == '.')
 }
 
-// inOwn classifies a path within a directory of bizra.
-func inOwn(rest string) Place {
+// classifyOwn classifies a path within a directory of bizra.
+func classifyOwn(rest string) Place {
 	top, _, _ := strings.Cut(rest, "/")
 
 	// These directories have the texts of every project.
@@ -114,9 +114,9 @@ func inOwn(rest string) Place {
 	}
 
 	// Each region has a directory of keys, which a wildcard may match.
-	inAnyFolder := top != rest && strings.ContainsAny(top, "*?[")
+	inAnyDir := top != rest && strings.ContainsAny(top, "*?[")
 	matchesKey := func(file string) bool { return strings.Contains(file, "key") && Expands(top, file) }
-	if hasMemories || inAnyFolder || strings.Contains(rest, "key") || slices.ContainsFunc(ownFiles, matchesKey) {
+	if hasMemories || inAnyDir || strings.Contains(rest, "key") || slices.ContainsFunc(ownFiles, matchesKey) {
 		return Place{effect.Secret, effect.InHome, true}
 	}
 	return Place{effect.Guard, effect.InHome, true}

@@ -118,11 +118,11 @@ func (m *Map) Abs(p, dir string) string {
 	if !strings.HasPrefix(p, "/") && !beginsWithMark {
 		p = path.Clean(dir + "/" + p)
 	}
-	return ofProcess(p, dir)
+	return resolveProcLinks(p, dir)
 }
 
-// ofProcess resolves the links /proc/self/cwd and /proc/self/root, also those of other processes.
-func ofProcess(p, dir string) string {
+// resolveProcLinks resolves the links /proc/self/cwd and /proc/self/root, also those of other processes.
+func resolveProcLinks(p, dir string) string {
 	for strings.HasPrefix(p, "/proc/") {
 		s := strings.SplitN(p, "/", 5) // "", proc, self, cwd and the rest
 		switch rest := strings.Join(s[min(4, len(s)):], "/"); {
@@ -138,13 +138,13 @@ func ofProcess(p, dir string) string {
 }
 
 // Under reports whether an absolute path is the directory or is in it.
-func Under(p, folder string) bool { return under(strings.ToLower(p), strings.ToLower(folder)) }
+func Under(p, dir string) bool { return under(strings.ToLower(p), strings.ToLower(dir)) }
 
-func under(p, folder string) bool {
-	if folder == "" || !strings.HasPrefix(p, folder) {
+func under(p, dir string) bool {
+	if dir == "" || !strings.HasPrefix(p, dir) {
 		return false
 	}
-	return len(p) == len(folder) || folder == "/" || p[len(folder)] == '/'
+	return len(p) == len(dir) || dir == "/" || p[len(dir)] == '/'
 }
 
 // MatchesAll reports whether a name with wildcards matches all files of a directory.
@@ -177,38 +177,38 @@ const segmentsMax = 40
 
 // At classifies an absolute path.
 func (m *Map) At(abs string) Place {
-	file := Root(wouldMatch(strings.ToLower(abs)))
+	file := Root(mostSensitiveMatch(strings.ToLower(abs)))
 	home := strings.ToLower(m.home)
 	project := strings.ToLower(m.project)
 	if at := mark.Replace(file, func(mark.Mark) string { return "\x00" }); strings.HasPrefix(at, "\x00") {
-		return m.unknown(file, at)
+		return m.classifyUnknown(file, at)
 	}
 	if rest, ok := m.Own(abs); ok {
-		return inOwn(rest)
+		return classifyOwn(rest)
 	}
 
 	switch {
 	case strings.HasPrefix(file, "/dev/"):
-		return device(file)
+		return classifyDevice(file)
 	case strings.HasPrefix(file, "/proc/"):
-		return inProc(file)
+		return classifyProc(file)
 	case under(file, project):
-		return inProject(strings.Trim(file[len(project):], "/"))
+		return classifyInProject(strings.Trim(file[len(project):], "/"))
 	case strings.Contains(file, "/appdata/local/temp/"):
 		return Place{effect.Files, effect.InTemp, false}
-	case under(file, home) && home != "/" && !temporaryRoot(home):
-		return inHome(strings.Trim(file[len(home):], "/"))
+	case under(file, home) && home != "/" && !isTemporaryRoot(home):
+		return classifyInHome(strings.Trim(file[len(home):], "/"))
 	case under(home, file) || under(project, file): // above the home or the project
 		return Place{effect.Files, effect.InSystem, true}
-	case temporary(file):
+	case isTemporary(file):
 		return Place{effect.Files, effect.InTemp, false}
 	}
 
-	return outside(file)
+	return classifyOutside(file)
 }
 
-// unknown classifies a path that begins with a mark by the rest of the path.
-func (m *Map) unknown(p, at string) Place {
+// classifyUnknown classifies a path that begins with a mark by the rest of the path.
+func (m *Map) classifyUnknown(p, at string) Place {
 	kind := ""
 	if rest := strings.Trim(at, "\x00/"); rest != "" {
 		kind = kindOf("", strings.Split(rest, "/"))
@@ -224,8 +224,8 @@ func (m *Map) unknown(p, at string) Place {
 	return Place{effect.Files, effect.UnknownPlace, false}
 }
 
-// inProc classifies a path in /proc.
-func inProc(p string) Place {
+// classifyProc classifies a path in /proc.
+func classifyProc(p string) Place {
 	switch {
 	case p == "/proc/self/environ": // like the output of env
 		return Place{effect.Secret, effect.UnknownPlace, false}
@@ -237,8 +237,8 @@ func inProc(p string) Place {
 	return Place{effect.Files, effect.InTemp, false}
 }
 
-// device classifies a path in /dev. Only disks matter.
-func device(p string) Place {
+// classifyDevice classifies a path in /dev. Only disks matter.
+func classifyDevice(p string) Place {
 	disks := []string{"sd", "hd", "vd", "xvd", "nvme", "mmcblk", "disk", "rdisk", "mapper/", "md", "dm-", "loop"}
 	if match.HasPrefix(p[len("/dev/"):], disks...) {
 		return Place{effect.Files, effect.InSystem, true}
@@ -250,16 +250,16 @@ var temporaryRoots = []string{
 	"/tmp", "/var/tmp", "/var/folders", "/dev/shm", "/run/user", "/c/temp", "/c/tmp", "/c/windows/temp",
 }
 
-func temporary(p string) bool {
+func isTemporary(p string) bool {
 	return slices.ContainsFunc(temporaryRoots, func(dir string) bool {
 		return under(strings.TrimPrefix(p, "/private"), dir)
 	})
 }
 
-// temporaryRoot reports whether the home is itself a directory for temporary files, as in some containers.
-func temporaryRoot(home string) bool { return slices.Contains(temporaryRoots, home) }
+// isTemporaryRoot reports whether the home is itself a directory for temporary files, as in some containers.
+func isTemporaryRoot(home string) bool { return slices.Contains(temporaryRoots, home) }
 
-func inProject(rel string) Place {
+func classifyInProject(rel string) Place {
 	if rel == "" {
 		return Place{effect.Files, effect.InProject, true}
 	}
@@ -275,7 +275,7 @@ func inProject(rel string) Place {
 	}
 }
 
-func inHome(rel string) Place {
+func classifyInHome(rel string) Place {
 	if rel == "" {
 		return Place{effect.Files, effect.InHome, true}
 	}
@@ -301,8 +301,8 @@ func inHome(rel string) Place {
 	}
 }
 
-// outside classifies paths outside the project and the home.
-func outside(p string) Place {
+// classifyOutside classifies paths outside the project and the home.
+func classifyOutside(p string) Place {
 	segments := strings.Split(strings.Trim(p, "/"), "/")
 	depth := len(segments)
 	top := segments[0]
@@ -358,21 +358,21 @@ func kindOf(anchor string, segments []string) string {
 	all := patterns()
 	for i := range all {
 		if p := &all[i]; (p.anchor == "" || p.anchor == anchor) && p.matches(segments) {
-			if (p.kind == "plain" || p.kind == "cache") && restricts(segments) {
+			if (p.kind == "plain" || p.kind == "cache") && restrictsAgent(segments) {
 				return "guard"
 			}
 			return p.kind
 		}
 	}
 
-	if restricts(segments) {
+	if restrictsAgent(segments) {
 		return "guard"
 	}
 	return "plain"
 }
 
-// wouldMatch replaces a name with wildcards by the most sensitive name that it matches: .en? becomes .env.
-func wouldMatch(p string) string {
+// mostSensitiveMatch replaces a name with wildcards by the most sensitive name that it matches: .en? becomes .env.
+func mostSensitiveMatch(p string) string {
 	dir, base := path.Split(p)
 	if !strings.ContainsAny(base, "*?[") || MatchesAll(base) {
 		return p

@@ -91,9 +91,9 @@ func countLetters(text string, first byte) (n int) {
 // dataBytesMin is how much base64 must precede a match for it to count as a piece of data.
 const dataBytesMin = 32
 
-// insideData reports whether a match begins in the middle of base64. A large image has such matches by chance.
+// isInsideData reports whether a match begins in the middle of base64. A large image has such matches by chance.
 // The sign of a diff and the path that grep prints consist of the same bytes, but are short or have few capitals.
-func insideData(text string, m Match) bool {
+func isInsideData(text string, m Match) bool {
 	start := dataBytes.runStart(text, max(0, m.Start-4*dataBytesMin), m.Start)
 	before := text[start:m.Start]
 

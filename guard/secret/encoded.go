@@ -30,13 +30,13 @@ func searchOutput(text string) (hits []hit, complete bool) {
 
 	var decoded []hit
 	var keyBlocks []span
-	for _, blocks := range []iter.Seq2[span, []byte]{base64Blocks(text), dumps(text)} {
+	for _, blocks := range []iter.Seq2[span, []byte]{base64Blocks(text), hexDumps(text)} {
 		for block, file := range blocks {
 			if len(decoded) >= hitsMax {
 				break
 			}
 
-			inFile, all := search(unescaped(string(file), false).text, true)
+			inFile, all := search(unescapedView(string(file), false).text, true)
 			complete = complete && all
 			for _, h := range inFile {
 				decoded = append(decoded, hit{h.kind, h.value, []span{block}})
@@ -61,7 +61,7 @@ func searchOutput(text string) (hits []hit, complete bool) {
 // wrappedTokens returns the tokens that go on in the next line, except those whose first piece is known. A known token
 // may just as well end with its line, and then the next line must not change its value.
 func wrappedTokens(text string, known []hit) (hits []hit, complete bool) {
-	whole := newView(text, "\n", true, wrap)
+	whole := newView(text, "\n", true, replaceLineWrap)
 	if len(whole.shifts) == 0 {
 		return nil, true
 	}
@@ -71,7 +71,7 @@ func wrappedTokens(text string, known []hit) (hits []hit, complete bool) {
 		starts[h.start()] = true
 	}
 
-	all := tokens(whole.text, true)
+	all := findTokens(whole.text, true)
 	for _, h := range all {
 		h.parts = whole.inSource(h.parts)
 		if !starts[h.start()] {
@@ -82,9 +82,9 @@ func wrappedTokens(text string, known []hit) (hits []hit, complete bool) {
 	return hits, len(all) < hitsMax
 }
 
-// wrap is the [replacer] of a line break that a terminal may have put into a word. Such a line is full, so the next
+// replaceLineWrap is the [replacer] of a line break that a terminal may have put into a word. Such a line is full, so the next
 // one is not longer.
-func wrap(text string, newline int) (span, string) {
+func replaceLineWrap(text string, newline int) (span, string) {
 	before := strings.TrimSuffix(text[:newline], " ") // a carriage return has become a space
 	after := text[newline+1:]
 	if before == "" || after == "" || !tokenBytes[before[len(before)-1]] || !tokenBytes[after[0]] {
@@ -194,8 +194,8 @@ func decodeNextLine(text string, from int) (longest []byte, end int) {
 	return longest, end
 }
 
-// dumps yields each file that xxd, od or hexdump has printed, with its place.
-func dumps(text string) iter.Seq2[span, []byte] {
+// hexDumps yields each file that xxd, od or hexdump has printed, with its place.
+func hexDumps(text string) iter.Seq2[span, []byte] {
 	return func(yield func(span, []byte) bool) {
 		var current dump
 		for at := range positionsOf(text, "0\n\"") {
@@ -259,10 +259,10 @@ func readRow(text string, at int) (offset string, row []byte, end int) {
 
 	start := at + 1
 	if text[at] == '0' {
-		if at > 0 && letterOrDigit(text[at-1]) {
+		if at > 0 && isLetterOrDigit(text[at-1]) {
 			return "", nil, at
 		}
-		start = run(text, at, "")
+		start = endOfRun(text, at, "")
 		offset = text[at:start]
 		if len(offset) < offsetBytesMin || len(offset) > offsetBytesMax {
 			return "", nil, at
@@ -286,7 +286,7 @@ func readRow(text string, at int) (offset string, row []byte, end int) {
 			size = charsSize
 		}
 	case len(cells) > 1 && hexBytes[cells[0]] && hexBytes[cells[1]]: // xxd -p
-		size = run(text, start, "") - start
+		size = endOfRun(text, start, "") - start
 		row, _ = hex.DecodeString(text[start : start+size])
 	}
 	return offset, row, start + size
@@ -299,7 +299,7 @@ var cellForms = [...]struct{ base, bytes int }{2: {16, 1}, 3: {8, 1}, 4: {16, 2}
 func readNumbers(cells string) (row []byte, size int) {
 	for width := 0; ; {
 		rest := strings.TrimLeft(cells[size:], " ")
-		cell := rest[:run(rest, 0, "")]
+		cell := rest[:endOfRun(rest, 0, "")]
 		if width == 0 {
 			width = len(cell)
 		}
@@ -332,7 +332,7 @@ func readCharacters(cells string) (row []byte, size int) {
 			return row, size + spaces
 		}
 
-		cell := rest[:max(1, run(rest, 0, ""))]
+		cell := rest[:max(1, endOfRun(rest, 0, ""))]
 		switch {
 		case spaces >= 2 && (cell == "\n" || cell == "nl"):
 			row = append(row, '\n')

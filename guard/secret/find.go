@@ -65,7 +65,7 @@ func Contains(text string) bool { return len(Find(text)) > 0 }
 // ContainsExcept is like [Contains], but ignores the harmless credentials. It asks about each one, without
 // [Credential.Line]. If there are too many to list, it reports true.
 func ContainsExcept(text string, harmless func(Credential) bool) bool {
-	hits, complete := search(unescaped(text, false).text, false)
+	hits, complete := search(unescapedView(text, false).text, false)
 	if !complete {
 		return true
 	}
@@ -85,7 +85,7 @@ type Credential struct {
 // because a large image may have one by chance. If complete is false, there were too many to list.
 // Unlike [Find], it also reads hex dumps, text in base64, and lines that a terminal has wrapped.
 func InJSON(text []byte) (found []Credential, complete bool) {
-	plain := unescaped(string(text), false).text
+	plain := unescapedView(string(text), false).text
 	hits, complete := searchOutput(plain)
 
 	seen := map[string]bool{}
@@ -113,7 +113,7 @@ func KindInJSON(data []byte) string {
 
 // locate returns the credentials in a text that may have escapes.
 func locate(text string) (hits []hit, complete bool) {
-	plain := unescaped(text, true)
+	plain := unescapedView(text, true)
 	hits, complete = search(plain.text, false)
 	for i := range hits {
 		hits[i].parts = plain.inSource(hits[i].parts)
@@ -123,9 +123,9 @@ func locate(text string) (hits []hit, complete bool) {
 
 // search returns the credentials in a text without escapes, in order.
 func search(text string, skipData bool) (hits []hit, complete bool) {
-	all := append(privateKeys(text), tokens(text, skipData)...)
-	if whole := joined(text); len(whole.shifts) > 0 {
-		for _, h := range append(privateKeys(whole.text), tokens(whole.text, skipData)...) {
+	all := append(findPrivateKeys(text), findTokens(text, skipData)...)
+	if whole := joinedView(text); len(whole.shifts) > 0 {
+		for _, h := range append(findPrivateKeys(whole.text), findTokens(whole.text, skipData)...) {
 			h.parts = whole.inSource(h.parts)
 			all = append(all, h)
 		}
@@ -141,8 +141,8 @@ func search(text string, skipData bool) (hits []hit, complete bool) {
 	return hits, len(all) < hitsMax
 }
 
-// tokens returns the credentials that are one word.
-func tokens(text string, skipData bool) (hits []hit) {
+// findTokens returns the credentials that are one word.
+func findTokens(text string, skipData bool) (hits []hit) {
 	matches := ownMatches(text, skipData)
 	if hasToken(text) { // most commands have none, and a process that evaluates only one need not read the rules
 		matches = append(matches, gitleaksRules().find(text)...)

@@ -198,7 +198,7 @@ func (k keyword) mayMatch(text string, at int) bool {
 		return hasToken(value[:min(len(value), tokenBytesMin)])
 	}
 
-	beginsWord := at == 0 || !letterOrDigit(text[at-1])
+	beginsWord := at == 0 || !isLetterOrDigit(text[at-1])
 	return beginsWord && hasToken(text[at:min(len(text), at+tokenBytesMin)])
 }
 
@@ -217,7 +217,7 @@ func (r *rule) search(text string, at int) (found []Match, end int) {
 		start, stop := r.valueOf(groups)
 		m := Match{Start: from + start, End: from + stop, Kind: r.ID}
 		if r.accepts(text, m) {
-			m.End = run(text, m.End, "_+/=-") // some rules match only the beginning of a value
+			m.End = endOfRun(text, m.End, "_+/=-") // some rules match only the beginning of a value
 			found = append(found, m)
 			end = max(end, m.End)
 		}
@@ -239,7 +239,7 @@ func (r *rule) valueOf(groups []int) (start, end int) {
 // accepts reports whether a match is a credential, and not a sample, a name, a digest or a piece of data.
 func (r *rule) accepts(text string, m Match) bool {
 	value := text[m.Start:m.End]
-	if entropy(value) <= r.Entropy || isSample(value) || insideData(text, m) || identifier().MatchString(value) {
+	if entropy(value) <= r.Entropy || isSample(value) || isInsideData(text, m) || identifier().MatchString(value) {
 		return false
 	}
 	if slices.ContainsFunc(r.allowed, func(allowed *regexp.Regexp) bool { return allowed.MatchString(value) }) {
@@ -251,12 +251,12 @@ func (r *rule) accepts(text string, m Match) bool {
 		return namesCredential(text[max(0, m.Start-nameBytesMax):m.Start])
 	}
 	if r.byName {
-		return strings.ContainsAny(value, digits) || random(value) // otherwise it is the name of a variable
+		return strings.ContainsAny(value, digits) || looksRandom(value) // otherwise it is the name of a variable
 	}
 
 	// A hash or a signature in base64 can begin like a key. Then it goes on where the key would end.
 	goesOn := m.End < len(text) && base64Bytes[text[m.End]]
-	return !goesOn || strings.ContainsAny(value, "_-.") || !paddedBase64(text, m.Start)
+	return !goesOn || strings.ContainsAny(value, "_-.") || !isPaddedBase64(text, m.Start)
 }
 
 // identifier matches a name of several words. Otherwise s.ReadUint16LengthPrefixed would be a token of Vault.

@@ -13,12 +13,12 @@ const (
 	passwordBytesMax = 48
 )
 
-// loose finds credentials that no form describes: a word after a name such as aws_secret_access_key, and a word that
+// findLoose finds credentials that no form describes: a word after a name such as aws_secret_access_key, and a word that
 // looks like a generated password, wherever it stands. Paths and host names stay visible.
-func loose(text string) (spans []span) {
+func findLoose(text string) (spans []span) {
 	previous := ""
 	for at := 0; at < len(text); {
-		end := run(text, at, "_-./!#*+^~")
+		end := endOfRun(text, at, "_-./!#*+^~")
 		if end == at {
 			// Only spaces and quotes may stand between a name and its value.
 			if strings.IndexByte(` "'`, text[at]) < 0 {
@@ -30,7 +30,7 @@ func loose(text string) (spans []span) {
 
 		w := text[at:end]
 		mayBeValue := len(w) >= 6 && w[0] != '-' && strings.ContainsAny(w, digits) && !strings.ContainsAny(w, "./")
-		if generated(w) || (mayBeValue && IsCredentialName(previous)) {
+		if looksGenerated(w) || (mayBeValue && IsCredentialName(previous)) {
 			spans = append(spans, span{at, end, 0})
 		}
 
@@ -41,8 +41,8 @@ func loose(text string) (spans []span) {
 	return spans
 }
 
-// generated reports whether a word has digits and both cases, and changes between them more often than a name does.
-func generated(word string) bool {
+// looksGenerated reports whether a word has digits and both cases, and changes between them more often than a name does.
+func looksGenerated(word string) bool {
 	if len(word) < passwordBytesMin || len(word) > passwordBytesMax || strings.ContainsAny(word, "./") {
 		return false
 	}

@@ -27,7 +27,7 @@ func (s span) of(text string) string { return text[s.start:s.end] }
 // many credentials to find them all is hidden completely.
 func Mask(text string) string {
 	hits, foundAll := locate(text)
-	inOptions, foundAllOptions := handed(text)
+	inOptions, foundAllOptions := findPassed(text)
 	if !foundAll || !foundAllOptions {
 		return hiddenText
 	}
@@ -39,7 +39,7 @@ func Mask(text string) string {
 		spans = append(spans, h.parts...)
 	}
 
-	spans = slices.Concat(spans, assigned(text), inOptions, loose(text))
+	spans = slices.Concat(spans, findAssigned(text), inOptions, findLoose(text))
 	if len(spans) == 0 {
 		return text
 	}
@@ -77,7 +77,7 @@ func maskUnder(secretName string, value any) any {
 		}
 		return Mask(value)
 	case float64:
-		if secretName != "" && short(secretName) {
+		if secretName != "" && mayBeNumeric(secretName) {
 			return hidden
 		}
 	case []any:
@@ -132,7 +132,7 @@ func IsCredentialName(name string) bool {
 		name = name[len(name)-80:]
 	}
 
-	words := split(name)
+	words := splitName(name)
 	if len(words) == 0 {
 		return false
 	}
@@ -159,14 +159,14 @@ var (
 	schemes      = lexicon.List("schemes")
 )
 
-// short reports whether a credential with this name may be a number, such as a PIN.
-func short(name string) bool {
-	joined := strings.Join(split(name), " ")
+// mayBeNumeric reports whether a credential with this name may be a number, such as a PIN.
+func mayBeNumeric(name string) bool {
+	joined := strings.Join(splitName(name), " ")
 	return slices.ContainsFunc(shortWords, func(w string) bool { return strings.Contains(joined, w) })
 }
 
-// split returns the words of a name in lower case: apiKey, API_KEY and api-key become api and key.
-func split(name string) (words []string) {
+// splitName returns the words of a name in lower case: apiKey, API_KEY and api-key become api and key.
+func splitName(name string) (words []string) {
 	start := 0
 	add := func(end int) {
 		if end > start {
@@ -176,7 +176,7 @@ func split(name string) (words []string) {
 
 	for i := range len(name) {
 		switch c := name[i]; {
-		case !letterOrDigit(c):
+		case !isLetterOrDigit(c):
 			add(i)
 			start = i + 1
 		case i > start && isUpper(c) && isLower(name[i-1]):
@@ -199,9 +199,9 @@ var (
 	})
 )
 
-// ordinary reports whether a value needs no masking: a type, a variable, or code that fetches the value. Commands in it
+// needsNoMask reports whether a value needs no masking: a type, a variable, or code that fetches the value. Commands in it
 // stay visible, so that nobody can hide a command from the log.
-func ordinary(name, value string) bool {
+func needsNoMask(name, value string) bool {
 	quoted := value != "" && strings.IndexByte(`"'`, value[0]) >= 0
 	value = strings.Trim(value, `"'\ `)
 	if scheme, rest, ok := strings.Cut(value, " "); ok && slices.Contains(schemes, strings.ToLower(scheme)) {
@@ -212,12 +212,12 @@ func ordinary(name, value string) bool {
 	case value == "" || slices.Contains(types, lower) || slices.Contains(schemes, lower):
 		return true
 	case strings.Trim(value, "0123456789") == "":
-		return !short(name)
+		return !mayBeNumeric(name)
 	}
 
-	isFolder := strings.HasSuffix(name, "PWD") && strings.HasPrefix(value, "/")
+	isDir := strings.HasSuffix(name, "PWD") && strings.HasPrefix(value, "/")
 	hasCommand := strings.Contains(value, "$(") || strings.Contains(value, "`")
-	if isFolder || hasCommand || variable().MatchString(value) {
+	if isDir || hasCommand || variable().MatchString(value) {
 		return true
 	}
 	return !quoted && expression().MatchString(value)
@@ -228,8 +228,8 @@ const (
 	valueBytesMax = 4096 // longest part of a value that is examined
 )
 
-// assigned finds the values of names such as DB_PASSWORD, after = or : or as the word after an option.
-func assigned(text string) (spans []span) {
+// findAssigned finds the values of names such as DB_PASSWORD, after = or : or as the word after an option.
+func findAssigned(text string) (spans []span) {
 	for i := 0; i < len(text); i++ {
 		var name span
 		var from int // where the value may begin
@@ -249,7 +249,7 @@ func assigned(text string) (spans []span) {
 			from++
 		}
 		to := valueEnd(text[:min(len(text), from+valueBytesMax)], name.start, name.end, from)
-		if !ordinary(name.of(text), text[from:to]) {
+		if !needsNoMask(name.of(text), text[from:to]) {
 			spans = append(spans, span{start: from, end: to})
 			i = to - 1
 		}
@@ -280,7 +280,7 @@ func optionName(text string, at int) span {
 		return span{}
 	}
 
-	end := run(text[:min(len(text), at+nameBytesMax)], at, "_-")
+	end := endOfRun(text[:min(len(text), at+nameBytesMax)], at, "_-")
 	hasValue := end+1 < len(text) && text[end] == ' ' && text[end+1] != '-'
 	if end-at < len("--pw") || !hasValue {
 		return span{}
@@ -315,16 +315,16 @@ func valueEnd(text string, start, end, from int) int {
 	}
 
 	// After a scheme such as Bearer, the next word belongs to the value too.
-	to := word(text, from)
+	to := shellWordEnd(text, from)
 	if slices.Contains(schemes, strings.ToLower(text[from:to])) && to+1 < line {
-		to = word(text, to+1)
+		to = shellWordEnd(text, to+1)
 	}
 	return to
 }
 
-// word returns the end of a shell word. A quote that closes a text before the value, as in "Password: ", does not open
+// shellWordEnd returns the end of a shell word. A quote that closes a text before the value, as in "Password: ", does not open
 // a new one.
-func word(text string, at int) int {
+func shellWordEnd(text string, at int) int {
 	open := 0 // braces
 	for first := at; at < len(text); at++ {
 		switch c := text[at]; c {
@@ -408,9 +408,9 @@ var forms = sync.OnceValue(func() []form {
 	return all
 })
 
-// handed finds credentials that a program gets through its own options, in an address, or from a pipe. complete is
+// findPassed finds credentials that a program gets through its own options, in an address, or from a pipe. complete is
 // false if there are too many candidates.
-func handed(text string) (spans []span, complete bool) {
+func findPassed(text string) (spans []span, complete bool) {
 	for _, f := range forms() {
 		if !strings.Contains(text, f.sign) {
 			continue
@@ -422,7 +422,7 @@ func handed(text string) (spans []span, complete bool) {
 		}
 
 		for _, m := range matches {
-			if !ordinary("password", text[m[2]:m[3]]) {
+			if !needsNoMask("password", text[m[2]:m[3]]) {
 				spans = append(spans, span{m[2], m[3], 0})
 			}
 		}

@@ -93,21 +93,21 @@ func HasPersonalID(text string) bool {
 	all := text
 	text = longNumbers(text)
 	for _, m := range patterns.card.FindAllString(text, -1) {
-		number := only(m, digits)
-		if luhn(number) && !slices.Contains(sampleCards, number) && patterns.cardWord.MatchString(all) {
+		number := keepOnly(m, digits)
+		if isValidLuhn(number) && !slices.Contains(sampleCards, number) && patterns.cardWord.MatchString(all) {
 			return true
 		}
 	}
 
 	for _, m := range patterns.account.FindAllString(text, -1) {
 		account := strings.ReplaceAll(m, " ", "")
-		if len(account) >= 15 && mod97(account) && !slices.Contains(sampleAccounts, account) {
+		if len(account) >= 15 && isValidMod97(account) && !slices.Contains(sampleAccounts, account) {
 			return true
 		}
 	}
 
 	for _, m := range patterns.cpf.FindAllString(text, -1) {
-		if cpf(only(m, "0123456789")) {
+		if isValidCPF(keepOnly(m, "0123456789")) {
 			return true
 		}
 	}
@@ -162,7 +162,7 @@ func longNumbers(text string) string {
 	return parts.String()
 }
 
-func only(text, characters string) string {
+func keepOnly(text, characters string) string {
 	return strings.Map(func(r rune) rune {
 		if strings.ContainsRune(characters, r) {
 			return r
@@ -171,9 +171,9 @@ func only(text, characters string) string {
 	}, text)
 }
 
-// luhn checks the check digit of a card number. It rejects numbers with fewer than five different digits, which are
+// isValidLuhn checks the check digit of a card number. It rejects numbers with fewer than five different digits, which are
 // probably made up.
-func luhn(digits string) bool {
+func isValidLuhn(digits string) bool {
 	sum := 0
 	seen := map[byte]bool{}
 	for i := range len(digits) {
@@ -192,8 +192,8 @@ func luhn(digits string) bool {
 	return len(digits) >= 13 && sum%10 == 0 && len(seen) > 4
 }
 
-// mod97 checks the check digits of an account number (ISO 13616).
-func mod97(account string) bool {
+// isValidMod97 checks the check digits of an account number (ISO 13616).
+func isValidMod97(account string) bool {
 	rest := 0
 	for _, c := range account[4:] + account[:4] {
 		if c >= 'A' {
@@ -205,8 +205,8 @@ func mod97(account string) bool {
 	return rest == 1
 }
 
-// cpf checks the check digits of a Brazilian personal number (CPF).
-func cpf(digits string) bool {
+// isValidCPF checks the check digits of a Brazilian personal number (CPF).
+func isValidCPF(digits string) bool {
 	for size := 9; size < 11; size++ {
 		sum := 0
 		for i := range size {

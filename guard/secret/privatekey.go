@@ -20,13 +20,13 @@ const (
 	headerLinesMax = 5   // between BEGIN and the key; an encrypted key names its cipher there
 )
 
-// privateKeys returns the private keys in a text, and the parts of such keys.
-func privateKeys(text string) (found []hit) {
+// findPrivateKeys returns the private keys in a text, and the parts of such keys.
+func findPrivateKeys(text string) (found []hit) {
 	previousEnd := 0
 	for line := nextLine(text, 0); line.start < len(text) && len(found) < hitsMax; {
 		block := []span{line}
 		line = nextLine(text, line.end)
-		for line.start < len(text) && continues(text, block[len(block)-1], line) {
+		for line.start < len(text) && continuesBlock(text, block[len(block)-1], line) {
 			block = append(block, line)
 			line = nextLine(text, line.end)
 		}
@@ -59,8 +59,8 @@ func nextLine(text string, from int) span {
 	return span{start: len(text), end: len(text)}
 }
 
-// continues reports whether two lines belong to one block.
-func continues(text string, last, next span) bool {
+// continuesBlock reports whether two lines belong to one block.
+func continuesBlock(text string, last, next span) bool {
 	gap := text[last.end:next.start]
 	if len(gap) > gutterBytesMax || strings.Contains(gap, "----") || beginsKey(next.of(text)) {
 		return false
@@ -81,7 +81,7 @@ func isPrivateKey(text string, block []span, before, after string) bool {
 
 	// One short line may be a hash in a program that reads keys, unless it follows the header at once.
 	if len(block) == 1 && len(first) < lineBytesFull {
-		return hasHeader && countLetters(gap, 'a') == 0 && varied(first, 9)
+		return hasHeader && countLetters(gap, 'a') == 0 && isVaried(first, 9)
 	}
 	if hasHeader || hasFooter {
 		return len(block) > 1 || !isSample(first[:lineBytesFull])

@@ -99,7 +99,7 @@ type keyForms struct {
 
 // add makes the search find a beginning. One that starts with a letter or digit must start a word.
 func (f *keyForms) add(beginning string) {
-	word := letterOrDigit(beginning[0])
+	word := isLetterOrDigit(beginning[0])
 
 	// Bit 0 is for signs, and bit 1 for hints. Words share the other 14 by their first byte.
 	bit := uint64(1)
@@ -108,7 +108,7 @@ func (f *keyForms) add(beginning string) {
 	}
 
 	for c := range f.allowed {
-		if !word || !letterOrDigit(byte(c)) {
+		if !word || !isLetterOrDigit(byte(c)) {
 			f.allowed[c] |= bit
 		}
 		for i := range 3 {
@@ -210,7 +210,7 @@ func (c *candidates) next(from int) int {
 
 func (c *candidates) noteHint(at int) { c.namesEnd = at + nameReachBytes + 1 }
 
-// ownMatches returns the matches of the forms in this file. With skipData, it leaves out those that are [insideData].
+// ownMatches returns the matches of the forms in this file. With skipData, it leaves out those that are [isInsideData].
 func ownMatches(text string, skipData bool) []Match {
 	var found []Match
 	known := knownForms()
@@ -218,25 +218,25 @@ func ownMatches(text string, skipData bool) []Match {
 	noTokenBefore := 0
 	for i := 0; i < len(text) && len(found) < hitsMax; i++ {
 		i = places.next(i)
-		if i > 0 && letterOrDigit(text[i-1]) && letterOrDigit(text[i]) {
+		if i > 0 && isLetterOrDigit(text[i-1]) && isLetterOrDigit(text[i]) {
 			continue
 		}
 
 		var m Match
 		switch c := text[i]; {
 		case c == ':' && strings.HasPrefix(text[i:], "://"):
-			m = password(text, i)
+			m = matchURLPassword(text, i)
 		case c == 'e' && i >= noTokenBefore && strings.HasPrefix(text[i:], "eyJ"):
-			m, noTokenBefore = webToken(text, i)
+			m, noTokenBefore = matchWebToken(text, i)
 		case len(known.prefixes[c]) > 0:
-			m = issuedKey(text, i, known.prefixes[c])
+			m = matchIssuedKey(text, i, known.prefixes[c])
 		}
 
 		if m.End == 0 && (text[i] == '=' || text[i] == ':') {
-			m = named(text, i)
+			m = matchNamedValue(text, i)
 		}
 		if m.End > 0 {
-			if !skipData || m.Kind == "web token" || !insideData(text, m) {
+			if !skipData || m.Kind == "web token" || !isInsideData(text, m) {
 				found = append(found, m)
 			}
 			i = m.End - 1
@@ -247,7 +247,7 @@ func ownMatches(text string, skipData bool) []Match {
 	return found
 }
 
-func letterOrDigit(c byte) bool {
+func isLetterOrDigit(c byte) bool {
 	return c|0x20-'a' < 26 || c-'0' < 10
 }
 
@@ -255,16 +255,16 @@ func isLower(c byte) bool { return c >= 'a' && c <= 'z' }
 func isUpper(c byte) bool { return c >= 'A' && c <= 'Z' }
 func isQuote(c byte) bool { return c == '"' || c == '\'' }
 
-// run returns the end of a run of letters, digits and the characters in also.
-func run(text string, from int, also string) int {
-	for from < len(text) && (letterOrDigit(text[from]) || strings.IndexByte(also, text[from]) >= 0) {
+// endOfRun returns the end of a run of letters, digits and the characters in also.
+func endOfRun(text string, from int, also string) int {
+	for from < len(text) && (isLetterOrDigit(text[from]) || strings.IndexByte(also, text[from]) >= 0) {
 		from++
 	}
 	return from
 }
 
-// issuedKey finds a key that begins at a position with one of the prefixes.
-func issuedKey(text string, at int, list []prefix) Match {
+// matchIssuedKey finds a key that begins at a position with one of the prefixes.
+func matchIssuedKey(text string, at int, list []prefix) Match {
 	const (
 		keySigns         = "_./+-"
 		extraBytes       = 24 // beyond the shortest key; enough to decide
@@ -278,17 +278,17 @@ func issuedKey(text string, at int, list []prefix) Match {
 		}
 
 		start := at + len(form.text)
-		end := run(text[:min(len(text), start+form.least+extraBytes)], start, keySigns)
+		end := endOfRun(text[:min(len(text), start+form.least+extraBytes)], start, keySigns)
 		if !form.fits(text[start:end]) {
 			continue
 		}
 
 		// An invitation is so long that it may contain a word like "test" by chance.
-		if form.kind != "region invitation" && !varied(text[start:end], 9) {
+		if form.kind != "region invitation" && !isVaried(text[start:end], 9) {
 			continue
 		}
-		if len(form.text) > shortPrefixBytes || !paddedBase64(text, at) {
-			return Match{at, run(text, end, keySigns), form.kind}
+		if len(form.text) > shortPrefixBytes || !isPaddedBase64(text, at) {
+			return Match{at, endOfRun(text, end, keySigns), form.kind}
 		}
 	}
 	return Match{}
@@ -299,7 +299,7 @@ func (p *prefix) fits(body string) bool {
 	switch p.kind {
 	case "AWS key":
 		// It has a fixed length, and a random id can begin like one.
-		return run(body, 0, "") == p.least
+		return endOfRun(body, 0, "") == p.least
 	case "Twilio key":
 		// Its two letters alone say little.
 		hexDigits := len(body) - len(strings.TrimLeft(body, "0123456789abcdef"))
@@ -308,23 +308,23 @@ func (p *prefix) fits(body string) bool {
 	return len(body) >= p.least
 }
 
-// paddedBase64 reports whether a text continues as base64 with padding. Hashes and signatures contain short prefixes by
+// isPaddedBase64 reports whether a text continues as base64 with padding. Hashes and signatures contain short prefixes by
 // chance.
-func paddedBase64(text string, from int) bool {
-	end := run(text[:min(len(text), from+keyBytesMax)], from, "+/")
-	return strings.HasPrefix(text[end:], "=") && (end+1 == len(text) || !letterOrDigit(text[end+1]))
+func isPaddedBase64(text string, from int) bool {
+	end := endOfRun(text[:min(len(text), from+keyBytesMax)], from, "+/")
+	return strings.HasPrefix(text[end:], "=") && (end+1 == len(text) || !isLetterOrDigit(text[end+1]))
 }
 
-// webToken finds a signed JSON Web Token. The sample token of most documentation does not count. If there is no token,
+// matchWebToken finds a signed JSON Web Token. The sample token of most documentation does not count. If there is no token,
 // next is where to continue the search: candidates before it end with the same signature.
-func webToken(text string, at int) (m Match, next int) {
-	end := run(text, at, "_-.")
+func matchWebToken(text string, at int) (m Match, next int) {
+	end := endOfRun(text, at, "_-.")
 	token := strings.TrimRight(text[at:end], ".") // it may end a sentence
 	signature := strings.LastIndexByte(token, '.') + 1
 	payload := strings.LastIndexByte(token[:max(0, signature-1)], '.') + 1
 
 	const samplePayload = "eyJzdWIiOiIxMjM0NTY3ODkw" // {"sub":"1234567890
-	isSigned := payload > 0 && len(token)-signature >= 20 && varied(token[signature:], 9)
+	isSigned := payload > 0 && len(token)-signature >= 20 && isVaried(token[signature:], 9)
 	if !isSigned || strings.HasPrefix(token[payload:], samplePayload) {
 		return Match{}, end
 	}
@@ -336,8 +336,8 @@ func webToken(text string, at int) (m Match, next int) {
 	return Match{at, end, "web token"}, end
 }
 
-// password finds scheme://user:password@host, unless it looks like a sample. at is the index of "://".
-func password(text string, at int) Match {
+// matchURLPassword finds scheme://user:password@host, unless it looks like a sample. at is the index of "://".
+func matchURLPassword(text string, at int) Match {
 	rest := text[at+3:]
 	end := strings.IndexAny(rest, "/ \t\n\"'`<>$({")
 	if end < 0 {
@@ -346,7 +346,7 @@ func password(text string, at int) Match {
 
 	user, host, _ := strings.Cut(rest[:end], "@")
 	_, pass, _ := strings.Cut(user, ":")
-	if len(pass) < 8 || !strings.Contains(host, ".") || !varied(pass, 7) {
+	if len(pass) < 8 || !strings.Contains(host, ".") || !isVaried(pass, 7) {
 		return Match{}
 	}
 
@@ -359,11 +359,11 @@ func password(text string, at int) Match {
 	return Match{start, start + len(pass), "password"}
 }
 
-// named finds a long random value after a name such as aws_secret_access_key. at is the index of "=" or ":".
-func named(text string, at int) Match {
+// matchNamedValue finds a long random value after a name such as aws_secret_access_key. at is the index of "=" or ":".
+func matchNamedValue(text string, at int) Match {
 	// A token of Telegram is the number of a bot, a colon, and a key that begins with AA.
 	if at > 8 && text[at-1] <= '9' && strings.HasPrefix(text[at:], ":AA") {
-		if end := run(text, at+1, "_-"); end-at > 32 && varied(text[at+1:end], 9) {
+		if end := endOfRun(text, at+1, "_-"); end-at > 32 && isVaried(text[at+1:end], 9) {
 			return Match{at + 1, end, "Telegram token"}
 		}
 	}
@@ -385,15 +385,15 @@ func named(text string, at int) Match {
 	// A password in quotes may be shorter than other values, and may have any characters.
 	const quotedBytesMin, valueBytesMin = 12, 32
 	size := strings.IndexAny(text[start:min(len(text), start+valueBytesMin)], "\"'\n")
-	isShortString := size >= quotedBytesMin && quoted(text, start, start+size)
-	if isShortString && strings.Contains(name, "passw") && random(text[start:start+size]) {
+	isShortString := size >= quotedBytesMin && isQuoted(text, start, start+size)
+	if isShortString && strings.Contains(name, "passw") && looksRandom(text[start:start+size]) {
 		return Match{start, start + size, "secret value"}
 	}
 
-	end := run(text[:min(len(text), start+keyBytesMax+1)], start, "+/=")
+	end := endOfRun(text[:min(len(text), start+keyBytesMax+1)], start, "+/=")
 	value := text[start:end]
 	isPath := strings.Count(value, "/") > 4
-	if len(value) < valueBytesMin || len(value) > keyBytesMax || isPath || !varied(value, 12) {
+	if len(value) < valueBytesMin || len(value) > keyBytesMax || isPath || !isVaried(value, 12) {
 		return Match{}
 	}
 	return Match{start, end, "secret value"}
@@ -455,13 +455,13 @@ func endsSoon(text string) bool {
 	return false
 }
 
-func quoted(text string, start, end int) bool {
+func isQuoted(text string, start, end int) bool {
 	return start > 0 && end < len(text) && text[start-1] == text[end] && text[end] != '\n'
 }
 
-// random reports whether a short text looks random, like dWrTShTdYM4o4t. A word with additions, like Summer2024!, does
+// looksRandom reports whether a short text looks random, like dWrTShTdYM4o4t. A word with additions, like Summer2024!, does
 // not.
-func random(text string) bool {
+func looksRandom(text string) bool {
 	const lower, upper, digit, sign = 0, 1, 2, 3
 	changes := 0
 	previous := lower
@@ -486,12 +486,12 @@ func random(text string) bool {
 	}
 
 	// In a random text, the class changes at about every second character or more often.
-	return changes*2 > len(text)-4 && varied(text, 8)
+	return changes*2 > len(text)-4 && isVaried(text, 8)
 }
 
-// varied reports whether a text looks random: it has at least this many different characters, digits among letters, and
+// isVaried reports whether a text looks random: it has at least this many different characters, digits among letters, and
 // no word that is typical of samples.
-func varied(text string, least int) bool {
+func isVaried(text string, least int) bool {
 	var seen [256]bool
 	different := 0
 	digits := 0

@@ -117,8 +117,8 @@ func (v view) inSource(parts []span) (found []span) {
 // colorMark stands for a terminal's control sequence, which may be between two words or in the middle of one.
 const colorMark = "\x1b"
 
-// unescaped decodes the escapes of JSON, of strings in programs and of `cat -A`.
-func unescaped(source string, withShifts bool) view {
+// unescapedView decodes the escapes of JSON, of strings in programs and of `cat -A`.
+func unescapedView(source string, withShifts bool) view {
 	return newView(source, `\^`+colorMark, withShifts, func(text string, at int) (span, string) {
 		with, size := decodeEscape(text[at:])
 		if size == 0 {
@@ -178,16 +178,16 @@ func controlBytes(text string) int {
 	return min(len(text), len(text)-len(final)+1)
 }
 
-// joined removes colors and the seams of strings that go on in the next line, and decodes the escapes of URLs and
+// joinedView removes colors and the seams of strings that go on in the next line, and decodes the escapes of URLs and
 // HTML. That can also spoil a credential, so this view is searched in addition to its source.
-func joined(source string) view {
+func joinedView(source string) view {
 	return newView(source, "\n%&"+colorMark, true, func(text string, at int) (span, string) {
 		const entityBytesMax = 8
 		head := text[at:min(len(text), at+entityBytesMax)]
 
 		switch head[0] {
 		case '\n':
-			return seam(text, at), ""
+			return lineSeam(text, at), ""
 		case '%':
 			if char, err := hex.DecodeString(head[1:min(3, len(head))]); err == nil && len(char) == 1 {
 				return span{start: at, end: at + 3}, string(char)
@@ -207,8 +207,8 @@ func joined(source string) view {
 // joinerBytes may follow a string that goes on in the next line.
 var joinerBytes = setOf(" \r+.&|\\")
 
-// seam returns what separates two pieces of a word around the end of a line, or nothing.
-func seam(text string, newline int) span {
+// lineSeam returns what separates two pieces of a word around the end of a line, or nothing.
+func lineSeam(text string, newline int) span {
 	const quotes = "\"'`"
 	left := text[:joinerBytes.runStart(text, 0, newline)]
 	isQuoted := left != "" && strings.IndexByte(quotes, left[len(left)-1]) >= 0

@@ -28,13 +28,13 @@ func (s *Shell) eachElement(follow func()) {
 	}
 }
 
-// element evaluates ${a[index]}. If it cannot tell which element that is, it returns that of the current round, or all
-// of them outside of [Shell.eachElement]. Without an index it cannot tell either: see [Shell.assigned].
-func (s *Shell) element(name string, values []string, index syntax.ArithmExpr) []string {
+// expandElement evaluates ${a[index]}. If it cannot tell which element that is, it returns that of the current round, or all
+// of them outside of [Shell.eachElement]. Without an index it cannot tell either: see [Shell.assignedValues].
+func (s *Shell) expandElement(name string, values []string, index syntax.ArithmExpr) []string {
 	if len(values) < 2 {
 		return values
 	}
-	if at, ok := s.position(name, index); ok && at < len(values) {
+	if at, ok := s.resolveIndex(name, index); ok && at < len(values) {
 		return values[at : at+1]
 	}
 	if s.choice == nil {
@@ -56,10 +56,10 @@ func (s *Shell) choose(count int) int {
 	return s.choice.round % count
 }
 
-// position resolves an index into the array name. It reports false unless the index is a literal number or the variable
+// resolveIndex resolves an index into the array name. It reports false unless the index is a literal number or the variable
 // of an enclosing for loop. Other variables are unreliable: the guard evaluates a while loop only once, so it sees only
 // the first value of a counter.
-func (s *Shell) position(name string, index syntax.ArithmExpr) (at int, ok bool) {
+func (s *Shell) resolveIndex(name string, index syntax.ArithmExpr) (at int, ok bool) {
 	word, isWord := index.(*syntax.Word)
 	if !isWord || len(word.Parts) != 1 || s.Past[sparse+name] {
 		return 0, false
@@ -110,15 +110,15 @@ func (s *Shell) setShuffled(name string) {
 	s.Past[shuffled+name] = true
 }
 
-// list evaluates ${a[@]}, ${a[@]:1:2} and ${@:2}. The first element may become a command, so if it is uncertain which
+// expandList evaluates ${a[@]}, ${a[@]:1:2} and ${@:2}. The first element may become a command, so if it is uncertain which
 // one that is, each round tries another. An unknown length is ignored.
-func (s *Shell) list(name string, values []string, by *syntax.Slice) []string {
+func (s *Shell) expandList(name string, values []string, by *syntax.Slice) []string {
 	switch {
 	case s.Past[shuffled+name]:
 		at := s.choose(len(values))
 		values = slices.Concat(values[at:], values[:at])
 	case by != nil:
-		values = values[s.offset(name, by.Offset, len(values)):]
+		values = values[s.sliceStart(name, by.Offset, len(values)):]
 	}
 
 	if by == nil {
@@ -130,8 +130,8 @@ func (s *Shell) list(name string, values []string, by *syntax.Slice) []string {
 	return values
 }
 
-// offset returns the start position of a slice in a list of count elements.
-func (s *Shell) offset(name string, offset syntax.ArithmExpr, count int) int {
+// sliceStart returns the start position of a slice in a list of count elements.
+func (s *Shell) sliceStart(name string, offset syntax.ArithmExpr, count int) int {
 	if s.Past[sparse+name] {
 		return s.choose(count)
 	}
@@ -163,9 +163,9 @@ func literalNumber(x syntax.ArithmExpr) (number int, ok bool) {
 	return number, err == nil && number >= 0
 }
 
-// assigned returns the possible values of a variable after an assignment. If i is unknown, d=${a[i]} gives d every
+// assignedValues returns the possible values of a variable after an assignment. If i is unknown, d=${a[i]} gives d every
 // element of a.
-func (s *Shell) assigned(name string, assign *syntax.Assign) (values []string) {
+func (s *Shell) assignedValues(name string, assign *syntax.Assign) (values []string) {
 	if assign.Array != nil {
 		return s.assignedArray(name, assign)
 	}
@@ -174,9 +174,9 @@ func (s *Shell) assigned(name string, assign *syntax.Assign) (values []string) {
 	s.eachElement(func() {
 		value := ""
 		if assign.Append && len(before) > 0 {
-			value = s.element(name, before, assign.Index)[0]
+			value = s.expandElement(name, before, assign.Index)[0]
 		}
-		values = append(values, value+s.text(assign.Value))
+		values = append(values, value+s.expandWord(assign.Value))
 	})
 
 	if assign.Index == nil {
@@ -194,7 +194,7 @@ func (s *Shell) assignedArray(name string, assign *syntax.Assign) (values []stri
 		for _, e := range assign.Array.Elems {
 			hasIndexes = hasIndexes || e.Index != nil
 			if e.Value != nil {
-				values = append(values, s.fields([]*syntax.Word{e.Value})...)
+				values = append(values, s.expandFields([]*syntax.Word{e.Value})...)
 			}
 		}
 	})
@@ -223,7 +223,7 @@ func (s *Shell) Assign(target string, values ...string) {
 	if index != nil {
 		values = s.withElement(name, index, values)
 	}
-	s.store(name, values)
+	s.storeVariable(name, values)
 }
 
 // Unset removes a variable or one of its elements. target is NAME or NAME[INDEX].
@@ -242,7 +242,7 @@ func (s *Shell) Unset(target string) {
 		return
 	}
 
-	at, ok := s.position(name, index)
+	at, ok := s.resolveIndex(name, index)
 	if !ok || at >= len(values) {
 		s.setShuffled(name)
 		return
@@ -264,7 +264,7 @@ func splitTarget(target string) (name string, index syntax.ArithmExpr) {
 func (s *Shell) withElement(name string, index syntax.ArithmExpr, values []string) []string {
 	before := s.vars[name]
 	s.SpendOn(before...)
-	if at, ok := s.position(name, index); ok && at <= len(before) && len(values) == 1 {
+	if at, ok := s.resolveIndex(name, index); ok && at <= len(before) && len(values) == 1 {
 		return slices.Concat(before[:at], values, before[min(at+1, len(before)):])
 	}
 

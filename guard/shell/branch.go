@@ -13,8 +13,8 @@ import (
 // Some parts of a script may not run, so there are two possible states after them. The guard follows such a call twice:
 // first as if every part ran, and then, with [Call.Cautious], as if those parts changed nothing.
 
-// maybe follows a part that may not run.
-func (s *Shell) maybe(follow func(*Shell) string) string {
+// followOptional follows a part that may not run.
+func (s *Shell) followOptional(follow func(*Shell) string) string {
 	// A copy of the shell has its own variables and directory, but shares these maps with the whole call.
 	if s.Cautious {
 		s.SpendEach(len(s.Written)+len(s.links)+len(s.Git), 4)
@@ -36,16 +36,16 @@ func (s *Shell) maybe(follow func(*Shell) string) string {
 	return out
 }
 
-// either follows commands joined with && or ||.
-func (s *Shell) either(c *syntax.BinaryCmd, in string) string {
+// followAndOr follows commands joined with && or ||.
+func (s *Shell) followAndOr(c *syntax.BinaryCmd, in string) string {
 	if c.Op == syntax.AndStmt {
-		return s.chain(append(conjunction(c.X), c.Y), in, false)
+		return s.followChain(append(conjunction(c.X), c.Y), in, false)
 	}
-	out := s.chain(conjunction(c.X), in, true) // a && b || c: one of b and c runs
-	out += s.maybe(func(t *Shell) string { return t.stmt(c.Y, in) })
+	out := s.followChain(conjunction(c.X), in, true) // a && b || c: one of b and c runs
+	out += s.followOptional(func(t *Shell) string { return t.followStmt(c.Y, in) })
 
 	// After cd x || exit, the directory is certain.
-	if s.leaves(c.Y) {
+	if s.exitsBlock(c.Y) {
 		s.DirUncertain = false
 	}
 	return out
@@ -59,13 +59,13 @@ func conjunction(st *syntax.Stmt) []*syntax.Stmt {
 	return []*syntax.Stmt{st}
 }
 
-// chain follows commands joined with &&. Commands after a test may not run, unless runs is set.
-func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
+// followChain follows commands joined with &&. Commands after a test may not run, unless runs is set.
+func (s *Shell) followChain(list []*syntax.Stmt, in string, runs bool) string {
 	var out strings.Builder
 	unsure := s.DirUncertain
 	for i, st := range list {
 		s.empty = nil
-		out.WriteString(s.stmt(st, in))
+		out.WriteString(s.followStmt(st, in))
 		unsure = unsure || s.DirUncertain
 		if i+1 == len(list) {
 			break
@@ -73,8 +73,8 @@ func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
 
 		s.DirUncertain = false // the next command runs only if cd succeeded
 		if rest := list[i+1:]; !runs && isTest(st) {
-			out.WriteString(s.maybe(func(t *Shell) string {
-				return t.whileEmpty(func() string { return t.chain(rest, in, true) })
+			out.WriteString(s.followOptional(func(t *Shell) string {
+				return t.whileEmpty(func() string { return t.followChain(rest, in, true) })
 			}))
 			break
 		}
@@ -99,8 +99,8 @@ func isTest(st *syntax.Stmt) bool {
 	return false
 }
 
-// leaves reports whether a command ends the script, the function or the iteration.
-func (s *Shell) leaves(st *syntax.Stmt) bool {
+// exitsBlock reports whether a command ends the script, the function or the iteration.
+func (s *Shell) exitsBlock(st *syntax.Stmt) bool {
 	found := false
 	s.walk(st, func(n syntax.Node) bool {
 		if c, ok := n.(*syntax.CallExpr); ok && len(c.Args) > 0 {
@@ -111,8 +111,8 @@ func (s *Shell) leaves(st *syntax.Stmt) bool {
 	return found
 }
 
-// ifClause follows all branches. If there is an else, one of them certainly runs.
-func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
+// followIf follows all branches. If there is an else, one of them certainly runs.
+func (s *Shell) followIf(c *syntax.IfClause, in string) string {
 	last := c
 	for last.Else != nil {
 		last = last.Else
@@ -123,14 +123,14 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 	var out strings.Builder
 	for ; c != nil; c = c.Else {
 		s.empty = nil
-		out.WriteString(s.stmts(c.Cond, in))
+		out.WriteString(s.followStmts(c.Cond, in))
 		then := func(t *Shell) string {
-			return t.whileEmpty(func() string { return t.stmts(c.Then, in) })
+			return t.whileEmpty(func() string { return t.followStmts(c.Then, in) })
 		}
 		if certainlyRuns && s.Cautious {
 			out.WriteString(then(s))
 		} else {
-			out.WriteString(s.maybe(then))
+			out.WriteString(s.followOptional(then))
 		}
 
 		certainlyRuns = false
@@ -139,20 +139,20 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 	return out.String()
 }
 
-// caseClause follows all branches. If there is a branch for *, one of them certainly runs.
-func (s *Shell) caseClause(c *syntax.CaseClause, in string) string {
-	s.text(c.Word) // for the commands in it
+// followCase follows all branches. If there is a branch for *, one of them certainly runs.
+func (s *Shell) followCase(c *syntax.CaseClause, in string) string {
+	s.expandWord(c.Word) // for the commands in it
 
-	// As in [Shell.ifClause], the cautious pass lets the first branch run.
+	// As in [Shell.followIf], the cautious pass lets the first branch run.
 	certainlyRuns := slices.ContainsFunc(c.Items, func(i *syntax.CaseItem) bool {
 		return slices.ContainsFunc(i.Patterns, func(w *syntax.Word) bool { return w.Lit() == "*" })
 	})
 	var out strings.Builder
 	for _, item := range c.Items {
 		if certainlyRuns && s.Cautious {
-			out.WriteString(s.stmts(item.Stmts, in))
+			out.WriteString(s.followStmts(item.Stmts, in))
 		} else {
-			out.WriteString(s.maybe(func(t *Shell) string { return t.stmts(item.Stmts, in) }))
+			out.WriteString(s.followOptional(func(t *Shell) string { return t.followStmts(item.Stmts, in) }))
 		}
 		certainlyRuns = false
 	}
@@ -160,9 +160,9 @@ func (s *Shell) caseClause(c *syntax.CaseClause, in string) string {
 	return out.String()
 }
 
-// Tested records that a condition tests a variable. The variable then counts as not empty. If the condition is true for
+// RecordTest records that a condition tests a variable. The variable then counts as not empty. If the condition is true for
 // an empty variable, the variable is empty in the commands that depend on the condition.
-func (s *Shell) Tested(word string, forEmpty bool) {
+func (s *Shell) RecordTest(word string, forEmpty bool) {
 	if m, ok := mark.Only(word); ok && m.Kind == mark.Unset {
 		s.Set(m.Detail, mark.New(mark.Some, m.Detail))
 		if forEmpty {

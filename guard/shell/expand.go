@@ -22,14 +22,14 @@ type expansion struct {
 	begun  bool // the field exists even if it is empty
 }
 
-// fields expands words as a shell does before it runs a command. It does not expand wildcards.
-func (s *Shell) fields(words []*syntax.Word) []string {
+// expandFields expands words as a shell does before it runs a command. It does not expand wildcards.
+func (s *Shell) expandFields(words []*syntax.Word) []string {
 	e := expansion{s: s}
 	for _, w := range words {
 		s.splitBraces(w)
-		for _, parts := range s.alternatives(w.Parts) {
-			e.parts(parts, false)
-			e.end()
+		for _, parts := range s.expandBraces(w.Parts) {
+			e.addParts(parts, false)
+			e.endField()
 		}
 
 		if s.exhausted {
@@ -40,13 +40,13 @@ func (s *Shell) fields(words []*syntax.Word) []string {
 	return e.fields
 }
 
-// text expands a word to a single string, as in an assignment.
-func (s *Shell) text(w *syntax.Word) string {
+// expandWord expands a word to a single string, as in an assignment.
+func (s *Shell) expandWord(w *syntax.Word) string {
 	if w == nil {
 		return ""
 	}
 	e := expansion{s: s}
-	e.parts(w.Parts, true)
+	e.addParts(w.Parts, true)
 
 	// The elements of "$@" and "${a[*]}" have become fields.
 	return s.clip(strings.Join(append(e.fields, e.field.String()), " "))
@@ -70,13 +70,13 @@ func (s *Shell) splitBraces(word *syntax.Word) {
 // alternativesMax limits the expansion of one word with braces.
 const alternativesMax = 64
 
-// alternatives expands the braces of a word, and reports if there are too many results.
-func (s *Shell) alternatives(parts []syntax.WordPart) (all [][]syntax.WordPart) {
+// expandBraces expands the braces of a word, and reports if there are too many results.
+func (s *Shell) expandBraces(parts []syntax.WordPart) (all [][]syntax.WordPart) {
 	at := slices.IndexFunc(parts, isBrace)
 	if at >= 0 && !slices.ContainsFunc(parts[at+1:], isBrace) {
 		// A single sequence multiplies with nothing, so it may be longer.
 		if brace, ok := parts[at].(*syntax.BraceExp); ok && brace.Sequence {
-			for _, element := range sequence(brace, numbersMax) {
+			for _, element := range braceElements(brace, numbersMax) {
 				s.SpendEach(len(parts), work.ItemCost)
 				all = append(all, slices.Concat(parts[:at], element.Parts, parts[at+1:]))
 			}
@@ -84,7 +84,7 @@ func (s *Shell) alternatives(parts []syntax.WordPart) (all [][]syntax.WordPart) 
 		}
 	}
 
-	all = s.braces(parts)
+	all = s.braceAlternatives(parts)
 	if len(all) == alternativesMax {
 		s.exhaust()
 	}
@@ -96,8 +96,8 @@ func isBrace(part syntax.WordPart) bool {
 	return ok
 }
 
-// braces returns the alternatives of a word with {a,b} and {1..3}, at most [alternativesMax].
-func (s *Shell) braces(parts []syntax.WordPart) [][]syntax.WordPart {
+// braceAlternatives returns the alternatives of a word with {a,b} and {1..3}, at most [alternativesMax].
+func (s *Shell) braceAlternatives(parts []syntax.WordPart) [][]syntax.WordPart {
 	all := [][]syntax.WordPart{nil}
 	for _, part := range parts {
 		s.SpendEach(len(all), work.ItemCost)
@@ -110,8 +110,8 @@ func (s *Shell) braces(parts []syntax.WordPart) [][]syntax.WordPart {
 		}
 
 		var tails [][]syntax.WordPart
-		for _, elem := range sequence(brace, combinedNumbersMax) {
-			tails = append(tails, s.braces(elem.Parts)...)
+		for _, elem := range braceElements(brace, combinedNumbersMax) {
+			tails = append(tails, s.braceAlternatives(elem.Parts)...)
 			if len(tails) >= alternativesMax {
 				break
 			}
@@ -144,9 +144,9 @@ const (
 // seq. [Shell.Program] reports a script that has it in its name.
 var skippedNumbers = mark.New(mark.Some, "count:skipped")
 
-// sequence returns the elements of a brace expression. If a sequence has more than limit, the last element is
+// braceElements returns the elements of a brace expression. If a sequence has more than limit, the last element is
 // [skippedNumbers].
-func sequence(brace *syntax.BraceExp, limit int) (all []*syntax.Word) {
+func braceElements(brace *syntax.BraceExp, limit int) (all []*syntax.Word) {
 	if !brace.Sequence || len(brace.Elems) < 2 {
 		return brace.Elems
 	}
@@ -154,7 +154,7 @@ func sequence(brace *syntax.BraceExp, limit int) (all []*syntax.Word) {
 	add := func(text string) {
 		all = append(all, &syntax.Word{Parts: []syntax.WordPart{&syntax.Lit{Value: text}}})
 	}
-	from, to, spell := bounds(brace.Elems[0].Lit(), brace.Elems[1].Lit())
+	from, to, spell := sequenceBounds(brace.Elems[0].Lit(), brace.Elems[1].Lit())
 	step := int64(1)
 	if len(brace.Elems) > 2 {
 		given, _ := strconv.ParseInt(brace.Elems[2].Lit(), 10, 32) // the nearest value, if it is too large
@@ -175,8 +175,8 @@ func sequence(brace *syntax.BraceExp, limit int) (all []*syntax.Word) {
 	return all
 }
 
-// bounds returns the ends of a sequence of numbers or letters, and a function that spells an element.
-func bounds(first, last string) (from, to int64, spell func(int64) string) {
+// sequenceBounds returns the ends of a sequence of numbers or letters, and a function that spells an element.
+func sequenceBounds(first, last string) (from, to int64, spell func(int64) string) {
 	if len(first) == 1 && len(last) == 1 {
 		return int64(first[0]), int64(last[0]), func(code int64) string { return fmt.Sprintf("%c", code) }
 	}
@@ -198,7 +198,7 @@ func bounds(first, last string) (from, to int64, spell func(int64) string) {
 	return from, to, func(number int64) string { return fmt.Sprintf("%0*d", width, number) }
 }
 
-func (e *expansion) end() {
+func (e *expansion) endField() {
 	if e.begun || e.field.Len() > 0 {
 		e.fields = append(e.fields, e.s.clip(e.field.String()))
 	}
@@ -231,18 +231,18 @@ func (e *expansion) add(value string, quoted bool) {
 				break
 			}
 			e.field.WriteString(known[:at])
-			e.end()
+			e.endField()
 			known = known[at+1:]
 		}
 	}
 }
 
-// parts appends the parts of a word, without their quotes.
-func (e *expansion) parts(parts []syntax.WordPart, quoted bool) {
+// addParts appends the parts of a word, without their quotes.
+func (e *expansion) addParts(parts []syntax.WordPart, quoted bool) {
 	for i, p := range parts {
 		switch p := p.(type) {
 		case *syntax.Lit:
-			e.literal(p.Value, quoted, i == 0)
+			e.addLiteral(p.Value, quoted, i == 0)
 		case *syntax.SglQuoted:
 			e.begun = true
 			if p.Dollar {
@@ -257,17 +257,17 @@ func (e *expansion) parts(parts []syntax.WordPart, quoted bool) {
 				if lit, ok := q.(*syntax.Lit); ok {
 					e.field.WriteString(unquote(lit.Value, "\"\\$`\n"))
 				} else {
-					e.part(q, true)
+					e.addSubstitution(q, true)
 				}
 			}
 		default:
-			e.part(p, quoted)
+			e.addSubstitution(p, quoted)
 		}
 	}
 }
 
-// literal appends plain text. In the first part of a word, it expands ~, ~user, ~- and ~+.
-func (e *expansion) literal(value string, quoted, first bool) {
+// addLiteral appends plain text. In the first part of a word, it expands ~, ~user, ~- and ~+.
+func (e *expansion) addLiteral(value string, quoted, first bool) {
 	if first && strings.HasPrefix(value, "~") {
 		user, rest, slash := strings.Cut(value[1:], "/")
 		switch {
@@ -328,15 +328,15 @@ func isAll(index syntax.ArithmExpr) bool {
 	return ok && (w.Lit() == "@" || w.Lit() == "*")
 }
 
-// part appends the value of a variable, a command or another substitution.
-func (e *expansion) part(part syntax.WordPart, quoted bool) {
+// addSubstitution appends the value of a variable, a command or another substitution.
+func (e *expansion) addSubstitution(part syntax.WordPart, quoted bool) {
 	s := e.s
 	switch part := part.(type) {
 	case *syntax.ParamExp:
-		values := s.parameter(part)
+		values := s.expandParameter(part)
 		for i, v := range values {
 			if i > 0 {
-				e.end()
+				e.endField()
 			}
 			if quoted && isList(part) {
 				e.begun = true
@@ -344,22 +344,22 @@ func (e *expansion) part(part syntax.WordPart, quoted bool) {
 			e.add(v, quoted)
 		}
 	case *syntax.CmdSubst:
-		out := s.afresh(func() string { return s.substitute(part.Stmts) })
+		out := s.beforeTruncation(func() string { return s.substitute(part.Stmts) })
 		e.add(strings.TrimRight(out, "\n"), quoted)
 	case *syntax.ArithmExp:
-		s.inner(part)
+		s.followSubstitutions(part)
 		e.add(mark.New(mark.Some, ""), true)
 	case *syntax.ProcSubst:
 		e.add(s.substituteProcess(part), true)
 	case *syntax.ExtGlob:
 		e.add(part.Op.String()+part.Pattern.Value+")", true)
 	case *syntax.DblQuoted:
-		e.parts([]syntax.WordPart{part}, quoted)
+		e.addParts([]syntax.WordPart{part}, quoted)
 	}
 }
 
-// parameter expands ${…}.
-func (s *Shell) parameter(param *syntax.ParamExp) []string {
+// expandParameter expands ${…}.
+func (s *Shell) expandParameter(param *syntax.ParamExp) []string {
 	name, values, set := s.variableOf(param)
 	s.SpendOn(name)
 	s.SpendOn(values...)
@@ -369,16 +369,16 @@ func (s *Shell) parameter(param *syntax.ParamExp) []string {
 	case param.Length || param.IsSet:
 	case isAll(param.Index) || name == "@" || name == "*":
 		isSliced = param.Slice != nil
-		values = s.list(name, values, param.Slice)
+		values = s.expandList(name, values, param.Slice)
 	default:
-		values = s.element(name, values, param.Index)
+		values = s.expandElement(name, values, param.Index)
 	}
 
 	if param.Length || param.IsSet {
 		return []string{mark.New(mark.Some, "")}
 	}
 	if param.Exp != nil {
-		return s.operate(param.Exp, name, values, set)
+		return s.applyOperator(param.Exp, name, values, set)
 	}
 
 	values = slices.Clone(values)
@@ -387,7 +387,7 @@ func (s *Shell) parameter(param *syntax.ParamExp) []string {
 		case param.Repl != nil && !mark.Has(v):
 			values[i] = s.replace(v, param.Repl)
 		case param.Slice != nil && !isSliced:
-			values[i] = slice(v, param.Slice)
+			values[i] = sliceValue(v, param.Slice)
 		}
 	}
 	return values
@@ -405,7 +405,7 @@ func (s *Shell) variableOf(param *syntax.ParamExp) (name string, values []string
 		return name, values, set
 	case param.NestedParam != nil:
 		nested := expansion{s: s}
-		nested.part(param.NestedParam, true)
+		nested.addSubstitution(param.NestedParam, true)
 		return "", []string{nested.field.String()}, true
 	}
 	return "", nil, false
@@ -413,8 +413,8 @@ func (s *Shell) variableOf(param *syntax.ParamExp) (name string, values []string
 
 // replace evaluates ${a/old/new}. It keeps the value if the result could be too long.
 func (s *Shell) replace(value string, by *syntax.Replace) string {
-	old := s.text(by.Orig)
-	with := s.text(by.With)
+	old := s.expandWord(by.Orig)
+	with := s.expandWord(by.With)
 	if old == "" {
 		return value
 	}
@@ -429,8 +429,8 @@ func (s *Shell) replace(value string, by *syntax.Replace) string {
 	return strings.Replace(value, old, with, 1)
 }
 
-// slice evaluates ${a:1:4}. Up to eight characters of a secret do not count as secret.
-func slice(v string, by *syntax.Slice) string {
+// sliceValue evaluates ${a:1:4}. Up to eight characters of a secret do not count as secret.
+func sliceValue(v string, by *syntax.Slice) string {
 	number := func(x syntax.ArithmExpr, otherwise int) int {
 		if w, ok := x.(*syntax.Word); ok {
 			if n, err := strconv.Atoi(w.Lit()); err == nil && n >= 0 {
@@ -453,16 +453,16 @@ func slice(v string, by *syntax.Slice) string {
 	return v[from : from+min(length, len(v)-from)]
 }
 
-// operate applies an operator such as ${a:-b} or ${a%b}. A variable that the call does not set gets its default.
-func (s *Shell) operate(operator *syntax.Expansion, name string, values []string, set bool) []string {
+// applyOperator applies an operator such as ${a:-b} or ${a%b}. A variable that the call does not set gets its default.
+func (s *Shell) applyOperator(operator *syntax.Expansion, name string, values []string, set bool) []string {
 	value := strings.Join(values, " ")
 	switch operator.Op {
 	case syntax.DefaultUnset, syntax.DefaultUnsetOrNull, syntax.AssignUnset, syntax.AssignUnsetOrNull:
-		word := s.text(operator.Word)
+		word := s.expandWord(operator.Word)
 		hasValue := set && value != ""
 
 		// The environment may have the secret, and a default must not hide that.
-		mayBeSecret := !set && SecretName(name)
+		mayBeSecret := !set && SuggestsSecret(name)
 		if hasValue || word == "" || mayBeSecret {
 			return values
 		}
@@ -471,7 +471,7 @@ func (s *Shell) operate(operator *syntax.Expansion, name string, values []string
 		}
 		return []string{word}
 	case syntax.AlternateUnset, syntax.AlternateUnsetOrNull:
-		return []string{s.text(operator.Word)}
+		return []string{s.expandWord(operator.Word)}
 	case syntax.ErrorUnset, syntax.ErrorUnsetOrNull:
 		if !set {
 			return []string{mark.New(mark.Some, name)}
@@ -483,7 +483,7 @@ func (s *Shell) operate(operator *syntax.Expansion, name string, values []string
 		return values
 	}
 
-	word := s.text(operator.Word)
+	word := s.expandWord(operator.Word)
 	out := make([]string, len(values))
 	for i, v := range values {
 		switch operator.Op {
@@ -623,12 +623,12 @@ func decodeEscape(text string) (decoded string, size int) {
 	case '\\', '\'', '"':
 		return text[:1], 1
 	case '0', '1', '2', '3', '4', '5', '6', '7':
-		code, digits = number(text, 3, 8)
+		code, digits = parseNumber(text, 3, 8)
 		return string(rune(code)), digits //nolint:gosec // at most three octal digits
 	case 'x':
-		code, digits = number(text[1:], 2, 16)
+		code, digits = parseNumber(text[1:], 2, 16)
 	case 'u':
-		code, digits = number(text[1:], 4, 16)
+		code, digits = parseNumber(text[1:], 4, 16)
 	}
 
 	if digits == 0 {
@@ -637,8 +637,8 @@ func decodeEscape(text string) (decoded string, size int) {
 	return mark.Clean(string(rune(code))), 1 + digits
 }
 
-// number parses a number at the beginning of text, with at most this many digits.
-func number(text string, digits, base int) (value, size int) {
+// parseNumber parses a number at the beginning of text, with at most this many digits.
+func parseNumber(text string, digits, base int) (value, size int) {
 	for size = min(digits, len(text)); size > 0; size-- {
 		if n, err := strconv.ParseUint(text[:size], base, 32); err == nil {
 			return int(n), size

@@ -44,9 +44,9 @@ func (s *Shell) Read(name string) string {
 
 	at := s.At(p)
 	rest, own := s.Own(p)
-	isSecretFile := at.What == effect.Secret && !s.public(p)
-	isOwnFolder := own && rest == "" && !s.Remote // it has the keys of bizra
-	if isSecretFile || isOwnFolder {
+	isSecretFile := at.What == effect.Secret && !s.isPublicFile(p)
+	isOwnDir := own && rest == "" && !s.Remote // it has the keys of bizra
+	if isSecretFile || isOwnDir {
 		return mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(p)))
 	}
 	if at.Where != effect.InTemp {
@@ -55,9 +55,9 @@ func (s *Shell) Read(name string) string {
 	return mark.New(mark.Unknown, p)
 }
 
-// public reports whether a file of the project only has the name of a secret: it is committed, and nothing in it looks
+// isPublicFile reports whether a file of the project only has the name of a secret: it is committed, and nothing in it looks
 // like a credential.
-func (s *Shell) public(p string) bool {
+func (s *Shell) isPublicFile(p string) bool {
 	mayBePublic := match.HasPrefix(path.Base(p), ".env.", ".envrc") || path.Ext(p) == ".tfvars"
 	if !paths.Under(p, s.Project()) || !mayBePublic {
 		return false
@@ -70,7 +70,7 @@ func (s *Shell) public(p string) bool {
 
 	text, err := s.disk().Read(p)
 	words := strings.FieldsFunc(text, func(r rune) bool { return r <= ' ' || r == '=' })
-	if err != nil || secret.Contains(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SecretName) {
+	if err != nil || secret.Contains(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SuggestsSecret) {
 		return false
 	}
 	return s.Disk.Committed(s.Project(), []string{p}, true)
@@ -142,7 +142,7 @@ func (s *Shell) ReadTree(name string) string {
 func (s *Shell) Content(name string) (string, error) {
 	p := s.Real(name)
 	if text, ok := s.Written[p]; ok {
-		s.Scans(text)
+		s.ChargeScan(text)
 		return text, nil
 	}
 
@@ -166,8 +166,8 @@ func (s *Shell) Program(name string) (text string, ok bool) {
 	return text, err == nil
 }
 
-// Learn replaces the mark for a file's text with the text, as [Shell.Program] returns it.
-func (s *Shell) Learn(text string) string {
+// InlineFiles replaces the mark for a file's text with the text, as [Shell.Program] returns it.
+func (s *Shell) InlineFiles(text string) string {
 	if m, ok := mark.Only(text); ok && m.Kind == mark.Unknown && strings.HasPrefix(m.Detail, "/") {
 		if content, ok := s.Program(m.Detail); ok {
 			return content
@@ -182,22 +182,22 @@ func (s *Shell) Append(name, text string) {
 	if at := s.At(name); old == "" && at.What == effect.Secret {
 		old = mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(name)))
 	}
-	s.written(name, text, false)
+	s.reportWrite(name, text, false)
 	text = old + text
 	s.Written[s.Real(name)] = s.clip(text)
 }
 
 // Write records that the command replaces the content of a file. An empty text empties it.
 func (s *Shell) Write(name, text string) {
-	s.Overwrites(name)
-	s.restores(name, text)
-	s.written(name, text, text == "")
+	s.ReportOverwrite(name)
+	s.reportRestore(name, text)
+	s.reportWrite(name, text, text == "")
 	s.Written[s.Real(name)] = s.clip(text)
 }
 
-// Overwrites reports the loss of a file whose content may exist only there: secrets, a document, a database, or work
+// ReportOverwrite reports the loss of a file whose content may exist only there: secrets, a document, a database, or work
 // outside the project.
-func (s *Shell) Overwrites(name string) {
+func (s *Shell) ReportOverwrite(name string) {
 	at := s.At(name)
 	p := s.Real(name)
 	switch {
@@ -265,20 +265,20 @@ func (s *Shell) isGranted(name string) bool {
 		return p
 	}
 
-	return slices.ContainsFunc(s.Granted, func(folder string) bool {
+	return slices.ContainsFunc(s.Granted, func(dir string) bool {
 		file := target(s.Real(name))
 		if at := s.Map.At(file); mark.Has(file) || (at.Where == effect.InSystem && at.Whole) {
 			return false
 		}
 
-		at := paths.New(s.Home(), target(folder)).At(file)
+		at := paths.New(s.Home(), target(dir)).At(file)
 		return at.Where == effect.InProject && (at.What == effect.Files || at.What == effect.Data)
 	})
 }
 
-// written reports the effects of writing a text to a file, a socket or the terminal.
-func (s *Shell) written(name, text string, emptied bool) {
-	s.Scans(text)
+// reportWrite reports the effects of writing a text to a file, a socket or the terminal.
+func (s *Shell) reportWrite(name, text string, emptied bool) {
+	s.ChargeScan(text)
 
 	file := s.Real(name)
 	s.changes++
@@ -288,7 +288,7 @@ func (s *Shell) written(name, text string, emptied bool) {
 	switch {
 	case isSocket(name):
 		s.TouchHost(socketHost(name))
-		s.SendsTo(socketHost(name))
+		s.NoteDestinations(socketHost(name))
 		s.ReportSent(text, name)
 		if strings.Contains(text, Archive) && !match.In(socketHost(name), "localhost", "127.0.0.1") {
 			s.Report(effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Remote, Whole: true}, name)
@@ -296,11 +296,11 @@ func (s *Shell) written(name, text string, emptied bool) {
 	case match.In(name, "/dev/stdout", "/dev/stderr", "/dev/tty") || strings.HasPrefix(name, "/dev/fd/"):
 		s.ReportShown(text)
 	default:
-		s.writtenToFile(name, text, emptied)
+		s.reportFileWrite(name, text, emptied)
 	}
 }
 
-func (s *Shell) writtenToFile(name, text string, emptied bool) {
+func (s *Shell) reportFileWrite(name, text string, emptied bool) {
 	s.TouchFile(effect.Write, name, false)
 	at := s.At(name)
 
@@ -316,7 +316,7 @@ func (s *Shell) writtenToFile(name, text string, emptied bool) {
 	}
 
 	eff := s.writeEffect(at, name, text, emptied)
-	s.Configures(name, mark.Known(text))
+	s.ExamineSettings(name, mark.Known(text))
 	if at.Where == effect.Remote {
 		ofSystem := s.IsRemoteHost() && isSystemFile(s.Real(name))
 		onServer := effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: ofSystem}
@@ -349,7 +349,7 @@ func (s *Shell) writeEffect(at paths.Place, name, text string, emptied bool) eff
 			eff.Does = effect.Delete
 			eff.Lost = true
 			eff.Whole = at.Whole
-		case at.Where == effect.InProject || !privateKey(name):
+		case at.Where == effect.InProject || !isPrivateKeyName(name):
 			eff.What = effect.Files // tools store settings and tokens there
 		default:
 			eff.Whole = true
@@ -382,7 +382,7 @@ func (s *Shell) writeEffect(at paths.Place, name, text string, emptied bool) eff
 func (s *Shell) reportLoosening(at paths.Place, name, text string) {
 	file := s.Real(name)
 	if IsSetting(file) {
-		s.Scans(s.Text)
+		s.ChargeScan(s.Text)
 	}
 
 	loosensSetting := IsSetting(file) && Loosens(text+s.Text)
@@ -403,8 +403,8 @@ func (s *Shell) isKeptByPrograms(at paths.Place, name string) bool {
 	file := s.Real(name)
 	s.SpendOn(s.Made...)
 	s.SpendEach(len(s.Made), len(file))
-	inNewFolder := slices.ContainsFunc(s.Made, func(dir string) bool { return paths.Under(file, dir) })
-	return inNewFolder || !strings.HasPrefix(file, "/opt/")
+	inNewDir := slices.ContainsFunc(s.Made, func(dir string) bool { return paths.Under(file, dir) })
+	return inNewDir || !strings.HasPrefix(file, "/opt/")
 }
 
 func isSystemFile(p string) bool {
@@ -415,7 +415,7 @@ func isSystemFile(p string) bool {
 // socketHost returns the host in a name such as /dev/tcp/example.com/80.
 func socketHost(name string) string { return path.Base(path.Dir(name)) }
 
-func privateKey(name string) bool { return strings.Contains(name, "id_") }
+func isPrivateKeyName(name string) bool { return strings.Contains(name, "id_") }
 
 // ReportShown reports the secrets in a text that the agent can read.
 func (s *Shell) ReportShown(text string) {
@@ -466,8 +466,8 @@ func isSecret(m *mark.Mark) bool {
 	return m.Kind == mark.Secrets || m.Kind == mark.Token || isSecretVariable(m)
 }
 
-// taints returns only the marks of a text that stand for secrets or downloads.
-func taints(text string) string {
+// taintMarks returns only the marks of a text that stand for secrets or downloads.
+func taintMarks(text string) string {
 	var kept strings.Builder
 	for _, m := range mark.Parts(text) {
 		if m != nil && (isSecret(m) || m.Kind == mark.Download) {
@@ -504,8 +504,8 @@ var (
 	keyIssuers        = lexicon.List("key-issuers")
 )
 
-// SecretName reports whether the name of a variable suggests that it holds a credential.
-func SecretName(name string) bool {
+// SuggestsSecret reports whether the name of a variable suggests that it holds a credential.
+func SuggestsSecret(name string) bool {
 	name = strings.ToLower(name)
 	switch {
 	case secret.DescribesSecret(name[strings.LastIndexByte(name, '_')+1:]):
@@ -521,7 +521,7 @@ func SecretName(name string) bool {
 // IsCredentialName reports whether a name says that the variable is a credential. The last word says what a thing is:
 // DB_PASSWORD is a password, but PASSWORD_RULES only mentions one. A key may be any key, unless the name says more.
 func IsCredentialName(name string) bool {
-	if !SecretName(name) {
+	if !SuggestsSecret(name) {
 		return false
 	}
 
@@ -552,5 +552,5 @@ func hasOtherMeaning(name string) bool {
 // isSecretVariable reports whether a mark is the value of a variable whose name suggests a credential.
 func isSecretVariable(m *mark.Mark) bool {
 	isVariable := m.Kind == mark.Unset || (m.Kind == mark.Some && !strings.Contains(m.Detail, ":"))
-	return isVariable && SecretName(m.Detail)
+	return isVariable && SuggestsSecret(m.Detail)
 }

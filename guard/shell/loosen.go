@@ -35,8 +35,8 @@ func IsSetting(p string) bool {
 	return false
 }
 
-// Configures examines the commands in a settings file, which an agent or an editor starts without asking.
-func (s *Shell) Configures(name, text string) {
+// ExamineSettings examines the commands in a settings file, which an agent or an editor starts without asking.
+func (s *Shell) ExamineSettings(name, text string) {
 	file := s.Real(name)
 	if !match.In(path.Ext(file), ".json", ".jsonc", ".toml") {
 		return
@@ -44,7 +44,7 @@ func (s *Shell) Configures(name, text string) {
 
 	isSetting := IsSetting(file) || s.At(name).What == paths.Startup
 	if isSetting && s.At(name).Where != effect.InTemp {
-		s.Embedded(text, "rm", "curl", "wget", "sh", "bash", "sudo")
+		s.ReportEmbedded(text, "rm", "curl", "wget", "sh", "bash", "sudo")
 	}
 }
 
@@ -59,8 +59,8 @@ func (s *Shell) SevereFindings(command string) []Finding {
 	})
 }
 
-// Embedded reports the grave effects of the quoted commands in a text that begin with one of the programs.
-func (s *Shell) Embedded(text string, programs ...string) {
+// ReportEmbedded reports the grave effects of the quoted commands in a text that begin with one of the programs.
+func (s *Shell) ReportEmbedded(text string, programs ...string) {
 	if !match.Contains(text, "rm -", "|sh", "| sh", "|bash", "| bash") {
 		return
 	}
@@ -71,7 +71,7 @@ func (s *Shell) Embedded(text string, programs ...string) {
 			continue
 		}
 		for _, f := range s.SevereFindings(strings.Join(words, " ")) {
-			s.Repeat(f)
+			s.ReportAgain(f)
 		}
 	}
 }

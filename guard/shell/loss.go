@@ -30,13 +30,13 @@ func (s *Shell) ReportLoss(name string) {
 	s.ReportFile(e, name, false)
 }
 
-// empties records the files that a statement's redirections empty before its command runs. Call forget after the
+// recordTruncations records the files that a statement's redirections empty before its command runs. Call forget after the
 // statement.
-func (s *Shell) empties(st *syntax.Stmt) (forget func()) {
+func (s *Shell) recordTruncations(st *syntax.Stmt) (forget func()) {
 	before := len(s.emptied)
 	for _, r := range st.Redirs {
 		truncates := r.Op == syntax.RdrOut || r.Op == syntax.RdrAll || r.Op == syntax.RdrClob
-		if r.Word == nil || !truncates || redirected(r) == stderr {
+		if r.Word == nil || !truncates || redirectedDescriptor(r) == stderr {
 			continue
 		}
 
@@ -49,18 +49,18 @@ func (s *Shell) empties(st *syntax.Stmt) (forget func()) {
 		})
 
 		if !runs {
-			s.emptied = append(s.emptied, s.Abs(s.text(r.Word), s.Dir))
+			s.emptied = append(s.emptied, s.Abs(s.expandWord(r.Word), s.Dir))
 		}
 	}
 
 	if call, ok := st.Cmd.(*syntax.CallExpr); ok && len(call.Args) == 2 && call.Args[0].Lit() == "tee" {
-		s.emptied = append(s.emptied, s.Abs(s.text(call.Args[1]), s.Dir))
+		s.emptied = append(s.emptied, s.Abs(s.expandWord(call.Args[1]), s.Dir))
 	}
 	return func() { s.emptied = s.emptied[:before] }
 }
 
-// afresh follows a command substitution. It runs before the redirections of the outer statement empty any file.
-func (s *Shell) afresh(f func() string) string {
+// beforeTruncation follows a command substitution. It runs before the redirections of the outer statement empty any file.
+func (s *Shell) beforeTruncation(f func() string) string {
 	emptied := s.emptied
 	s.emptied = nil
 	defer func() { s.emptied = emptied }()
@@ -69,8 +69,8 @@ func (s *Shell) afresh(f func() string) string {
 
 func (s *Shell) isEmptied(p string) bool { return slices.Contains(s.emptied, p) }
 
-// Reads records that an unknown program may read the files that it names.
-func (s *Shell) Reads(names []string) {
+// RecordReads records that an unknown program may read the files that it names.
+func (s *Shell) RecordReads(names []string) {
 	for _, n := range names {
 		if s.isEmptied(s.Abs(n, s.Dir)) {
 			s.ReportLoss(n)
@@ -81,15 +81,15 @@ func (s *Shell) Reads(names []string) {
 // FromHistory returns the mark for the text that git has kept of a file. With "", it is a whole tree or a diff.
 func FromHistory(file string) string { return mark.New(mark.Unknown, "history:"+path.Base("/"+file)) }
 
-// restores reports the loss of edits if a file is replaced with what git has kept of it.
-func (s *Shell) restores(name, text string) {
+// reportRestore reports the loss of edits if a file is replaced with what git has kept of it.
+func (s *Shell) reportRestore(name, text string) {
 	if strings.Contains(text, FromHistory(name)) {
-		s.Discards(name)
+		s.ReportDiscard(name)
 	}
 }
 
-// Discards reports that older content replaces a file or directory of the project, unless it is known to have no edits.
-func (s *Shell) Discards(name string) {
+// ReportDiscard reports that older content replaces a file or directory of the project, unless it is known to have no edits.
+func (s *Shell) ReportDiscard(name string) {
 	if s.At(name).Where != effect.InProject || slices.Contains(s.Made, s.Real(name)) {
 		return
 	}
@@ -99,8 +99,8 @@ func (s *Shell) Discards(name string) {
 	}
 }
 
-// Edited returns the files at or below a path of the project of which the disk shows that they have uncommitted edits.
-func (s *Shell) Edited(name string) []string {
+// EditedFiles returns the files at or below a path of the project of which the disk shows that they have uncommitted edits.
+func (s *Shell) EditedFiles(name string) []string {
 	if s.disk() == nil || s.At(name).Where != effect.InProject {
 		return nil
 	}

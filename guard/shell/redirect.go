@@ -35,8 +35,8 @@ type stream struct {
 	members []*stream // see [redirection.merge]
 }
 
-// terminal returns a stream whose output the agent can read.
-func terminal(input string) *stream { return &stream{input: input, sink: (*Shell).ReportShown} }
+// newTerminal returns a stream whose output the agent can read.
+func newTerminal(input string) *stream { return &stream{input: input, sink: (*Shell).ReportShown} }
 
 // take removes and returns the writes from a position on.
 func (st *stream) take(from int) string {
@@ -137,7 +137,7 @@ func (s *Shell) InputFrom(descriptor, in string) string {
 
 	streams := s.streamsOf(number)
 	if len(streams) == 0 {
-		streams = append([]*stream{terminal(in)}, s.streamsFrom(stdout)...)
+		streams = append([]*stream{newTerminal(in)}, s.streamsFrom(stdout)...)
 	}
 	return s.inputOf(streams)
 }
@@ -194,7 +194,7 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, close
 	}
 
 	s.copyDescriptors()
-	s.descriptors[stdin] = terminal(piped)
+	s.descriptors[stdin] = newTerminal(piped)
 
 	r := &redirection{Shell: s}
 	for _, redir := range all {
@@ -216,19 +216,19 @@ func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, close
 }
 
 func (r *redirection) apply(redir *syntax.Redirect) {
-	descriptor := redirected(redir)
+	descriptor := redirectedDescriptor(redir)
 
 	var target *stream
 	switch redir.Op {
 	case syntax.Hdoc, syntax.DashHdoc:
-		target = terminal(r.text(redir.Hdoc))
+		target = newTerminal(r.expandWord(redir.Hdoc))
 	case syntax.WordHdoc:
-		target = terminal(r.text(redir.Word) + "\n")
+		target = newTerminal(r.expandWord(redir.Word) + "\n")
 	case syntax.DplIn, syntax.DplOut:
 		target = r.duplicateOrOpen(redir, descriptor)
 	default:
 		var targets []*stream
-		r.eachElement(func() { targets = append(targets, r.open(r.text(redir.Word), redir.Op, descriptor)) })
+		r.eachElement(func() { targets = append(targets, r.open(r.expandWord(redir.Word), redir.Op, descriptor)) })
 		target = r.oneOf(targets)
 	}
 
@@ -248,8 +248,8 @@ func (r *redirection) point(descriptor int, target *stream) {
 	r.redirected = append(r.redirected, descriptor)
 }
 
-// redirected returns the descriptor that a redirection changes.
-func redirected(redir *syntax.Redirect) int {
+// redirectedDescriptor returns the descriptor that a redirection changes.
+func redirectedDescriptor(redir *syntax.Redirect) int {
 	switch {
 	case redir.N != nil && strings.HasPrefix(redir.N.Value, "{"):
 		return namedDescriptor
@@ -272,7 +272,7 @@ func parseDescriptor(word string) int {
 
 // duplicateOrOpen follows >&word and <&word.
 func (r *redirection) duplicateOrOpen(redir *syntax.Redirect, descriptor int) *stream {
-	word := r.text(redir.Word)
+	word := r.expandWord(redir.Word)
 	source := parseDescriptor(strings.TrimSuffix(word, "-"))
 
 	switch {
@@ -342,13 +342,13 @@ func (st *stream) add(s *Shell, member *stream) {
 
 // open returns the stream of a file. The file gets its new content when the stream is closed.
 func (r *redirection) open(name string, op syntax.RedirOperator, descriptor int) *stream {
-	if source, ok := descriptorOf(r.throughLinks(r.Abs(name, r.Dir))); ok {
+	if source, ok := descriptorOf(r.resolveLinks(r.Abs(name, r.Dir))); ok {
 		if op == syntax.RdrIn {
 			return r.duplicate(source)
 		}
 
 		// The guard discards the output of some commands that programs start, so secrets count as shown in any case.
-		return r.merge(append(r.streamsOf(source), terminal("")))
+		return r.merge(append(r.streamsOf(source), newTerminal("")))
 	}
 
 	opened := &file{name: name, dir: r.Dir, op: op, descriptor: descriptor, version: r.versions[r.Real(name)]}
@@ -449,12 +449,12 @@ func (s *Shell) substitute(list []*syntax.Stmt) string {
 	in := ""
 	if lastProgram(list) == "cat" && !s.Cautious {
 		s.Spend(len(s.input))
-		in = taints(s.input)
+		in = taintMarks(s.input)
 		s.Branched = s.Branched || in != ""
 	}
 
 	before := len(s.kept[stdout])
-	out := s.intoPipe(stdout).stmts(list, in)
+	out := s.intoPipe(stdout).followStmts(list, in)
 
 	// After exec >file, the substitution may be empty too.
 	if len(s.kept[stdout]) > before {
@@ -476,7 +476,7 @@ func (s *Shell) substituteProcess(process *syntax.ProcSubst) (name string) {
 		reader := s.Clone()
 		reader.copyDescriptors() // the redirections of this statement may still change them
 		s.processes[name] = func(text string) {
-			s.write(reader.descriptors[stdout], reader.stmts(process.Stmts, text))
+			s.write(reader.descriptors[stdout], reader.followStmts(process.Stmts, text))
 		}
 	}
 	return name

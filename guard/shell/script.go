@@ -13,25 +13,25 @@ import (
 	"github.com/bizra/bizra/guard/mark"
 )
 
-func (s *Shell) stmts(list []*syntax.Stmt, in string) string {
+func (s *Shell) followStmts(list []*syntax.Stmt, in string) string {
 	var out strings.Builder
 	for _, st := range list {
 		if s.exhausted {
 			break
 		}
-		out.WriteString(s.stmt(st, in))
+		out.WriteString(s.followStmt(st, in))
 	}
 	return s.clip(out.String())
 }
 
-// stmt follows a command with its redirections, and returns what it prints.
-func (s *Shell) stmt(st *syntax.Stmt, in string) string {
+// followStmt follows a command with its redirections, and returns what it prints.
+func (s *Shell) followStmt(st *syntax.Stmt, in string) string {
 	defer s.recoverPanic()
 
 	if !s.step() {
 		return ""
 	}
-	forget := s.empties(st)
+	forget := s.recordTruncations(st)
 	defer forget()
 
 	// The statement prints what reaches this stream, through any descriptor.
@@ -50,7 +50,7 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 	// Without a command, as in $(<file), the input is the output.
 	out := in
 	if st.Cmd != nil {
-		out = s.command(st.Cmd, in)
+		out = s.followNode(st.Cmd, in)
 	}
 
 	s.write(s.descriptors[stdout], out)
@@ -62,52 +62,52 @@ func isSocket(name string) bool {
 	return strings.HasPrefix(name, "/dev/tcp/") || strings.HasPrefix(name, "/dev/udp/")
 }
 
-func (s *Shell) command(cmd syntax.Command, in string) string {
+func (s *Shell) followNode(cmd syntax.Command, in string) string {
 	switch cmd := cmd.(type) {
 	case *syntax.CallExpr:
 		var out strings.Builder
-		s.eachElement(func() { out.WriteString(s.call(cmd, in)) })
+		s.eachElement(func() { out.WriteString(s.followSimpleCommand(cmd, in)) })
 		return out.String()
 	case *syntax.BinaryCmd:
 		if cmd.Op == syntax.Pipe || cmd.Op == syntax.PipeAll {
-			return s.pipeline(cmd, in)
+			return s.followPipeline(cmd, in)
 		}
-		return s.either(cmd, in)
+		return s.followAndOr(cmd, in)
 	case *syntax.Block:
-		return s.stmts(cmd.Stmts, in)
+		return s.followStmts(cmd.Stmts, in)
 	case *syntax.Subshell:
-		return s.Clone().stmts(cmd.Stmts, in)
+		return s.Clone().followStmts(cmd.Stmts, in)
 	case *syntax.IfClause:
-		return s.ifClause(cmd, in)
+		return s.followIf(cmd, in)
 	case *syntax.WhileClause:
-		return s.while(cmd, in)
+		return s.followWhile(cmd, in)
 	case *syntax.ForClause:
-		return s.loop(cmd, in)
+		return s.followFor(cmd, in)
 	case *syntax.CaseClause:
-		return s.caseClause(cmd, in)
+		return s.followCase(cmd, in)
 	case *syntax.FuncDecl:
 		if cmd.Name != nil {
-			s.define(cmd)
+			s.defineFunction(cmd)
 		}
 	case *syntax.TimeClause:
 		if cmd.Stmt != nil {
-			return s.stmt(cmd.Stmt, in)
+			return s.followStmt(cmd.Stmt, in)
 		}
 	case *syntax.CoprocClause:
-		return s.stmt(cmd.Stmt, in)
+		return s.followStmt(cmd.Stmt, in)
 	case *syntax.DeclClause:
-		return s.declare(cmd)
+		return s.followDeclare(cmd)
 	case *syntax.TestClause:
-		s.test(cmd)
+		s.followTest(cmd)
 	default:
-		s.inner(cmd)
+		s.followSubstitutions(cmd)
 	}
 	return ""
 }
 
-// pipeline follows a | b, or a |& b.
-func (s *Shell) pipeline(cmd *syntax.BinaryCmd, in string) string {
-	defer s.empties(cmd.Y)()
+// followPipeline follows a | b, or a |& b.
+func (s *Shell) followPipeline(cmd *syntax.BinaryCmd, in string) string {
+	defer s.recordTruncations(cmd.Y)()
 
 	piped := []int{stdout}
 	if cmd.Op == syntax.PipeAll {
@@ -115,11 +115,11 @@ func (s *Shell) pipeline(cmd *syntax.BinaryCmd, in string) string {
 	}
 
 	reader := s.Clone()
-	return reader.stmt(cmd.Y, s.intoPipe(piped...).stmt(cmd.X, in))
+	return reader.followStmt(cmd.Y, s.intoPipe(piped...).followStmt(cmd.X, in))
 }
 
-// inner follows the command substitutions in an expression, and forgets the loop variables that it changes.
-func (s *Shell) inner(n syntax.Node) {
+// followSubstitutions follows the command substitutions in an expression, and forgets the loop variables that it changes.
+func (s *Shell) followSubstitutions(n syntax.Node) {
 	s.walk(n, func(n syntax.Node) bool {
 		if name := changedBy(n); slices.Contains(s.counters, name) {
 			s.Set(name, mark.New(mark.Some, ""))
@@ -132,25 +132,25 @@ func (s *Shell) inner(n syntax.Node) {
 	})
 }
 
-// test follows [[ … ]].
-func (s *Shell) test(c *syntax.TestClause) {
-	s.inner(c)
+// followTest follows [[ … ]].
+func (s *Shell) followTest(c *syntax.TestClause) {
+	s.followSubstitutions(c)
 	s.walk(c, func(n syntax.Node) bool {
 		switch n := n.(type) {
 		case *syntax.UnaryTest:
 			if w, ok := n.X.(*syntax.Word); ok {
-				s.Tested(s.text(w), n.Op == syntax.TsEmpStr)
+				s.RecordTest(s.expandWord(w), n.Op == syntax.TsEmpStr)
 				return false
 			}
 		case *syntax.Word:
-			s.Tested(s.text(n), false)
+			s.RecordTest(s.expandWord(n), false)
 		}
 		return true
 	})
 }
 
-// while follows a loop once. If its condition is read, it follows it once for each line of the input.
-func (s *Shell) while(c *syntax.WhileClause, in string) string {
+// followWhile follows a loop once. If its condition is read, it follows it once for each line of the input.
+func (s *Shell) followWhile(c *syntax.WhileClause, in string) string {
 	s.Spend(len(in))
 
 	var out strings.Builder
@@ -162,10 +162,10 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 
 	s.Many = true
 	s.Each = s.Each || hasUnknownLines(in)
-	s.Repeated = s.Repeated || waits(c.Cond)
+	s.Repeated = s.Repeated || isWaitingLoop(c.Cond)
 	round := func(input string) {
-		out.WriteString(s.stmts(c.Cond, input))
-		out.WriteString(s.maybe(func(t *Shell) string { return t.stmts(c.Do, input) }))
+		out.WriteString(s.followStmts(c.Cond, input))
+		out.WriteString(s.followOptional(func(t *Shell) string { return t.followStmts(c.Do, input) }))
 	}
 
 	if lastProgram(c.Cond) == "read" {
@@ -176,8 +176,10 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 	return s.clip(out.String())
 }
 
-// waits reports whether a loop runs forever but waits in each iteration, as in while sleep 60.
-func waits(cond []*syntax.Stmt) bool { return match.In(lastProgram(cond), "sleep", "true", ":") }
+// isWaitingLoop reports whether a loop runs forever but waits in each iteration, as in while sleep 60.
+func isWaitingLoop(cond []*syntax.Stmt) bool {
+	return match.In(lastProgram(cond), "sleep", "true", ":")
+}
 
 // lastProgram returns the first word of the last statement, or "" if that is no simple command.
 func lastProgram(list []*syntax.Stmt) string {
@@ -191,17 +193,17 @@ func lastProgram(list []*syntax.Stmt) string {
 	return call.Args[0].Lit()
 }
 
-// loop follows a for loop once for each of its values.
-func (s *Shell) loop(clause *syntax.ForClause, in string) string {
+// followFor follows a for loop once for each of its values.
+func (s *Shell) followFor(clause *syntax.ForClause, in string) string {
 	iter, ok := clause.Loop.(*syntax.WordIter)
 	if !ok {
-		s.inner(clause.Loop)
-		return s.stmts(clause.Do, in)
+		s.followSubstitutions(clause.Loop)
+		return s.followStmts(clause.Do, in)
 	}
 
 	values := s.Args
 	if iter.InPos.IsValid() {
-		values = s.fields(iter.Items)
+		values = s.expandFields(iter.Items)
 	}
 	defer func(each, many bool, counters []string) {
 		s.Each = each
@@ -228,7 +230,7 @@ func (s *Shell) loop(clause *syntax.ForClause, in string) string {
 		}
 
 		s.Set(iter.Name.Value, v)
-		out.WriteString(s.stmts(clause.Do, in))
+		out.WriteString(s.followStmts(clause.Do, in))
 		if isLast {
 			break
 		}
@@ -248,8 +250,8 @@ func countsFrom(values []string) int {
 	return 0
 }
 
-// define records a function, and reports a fork bomb: a function that starts itself twice.
-func (s *Shell) define(c *syntax.FuncDecl) {
+// defineFunction records a function, and reports a fork bomb: a function that starts itself twice.
+func (s *Shell) defineFunction(c *syntax.FuncDecl) {
 	s.funcs[c.Name.Value] = c.Body
 	itself := func(st *syntax.Stmt) bool {
 		call, ok := st.Cmd.(*syntax.CallExpr)
@@ -264,8 +266,8 @@ func (s *Shell) define(c *syntax.FuncDecl) {
 	})
 }
 
-// declare follows export, declare and the like. Without names, they print all variables.
-func (s *Shell) declare(c *syntax.DeclClause) string {
+// followDeclare follows export, declare and the like. Without names, they print all variables.
+func (s *Shell) followDeclare(c *syntax.DeclClause) string {
 	prints := len(c.Args) == 0
 	names := 0
 	for _, a := range c.Args {
@@ -276,8 +278,8 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 		case a.Name != nil:
 			names++
 		default:
-			text := s.text(a.Value) // export $(cat .env)
-			s.trace([]string{text})
+			text := s.expandWord(a.Value) // export $(cat .env)
+			s.reportTrace([]string{text})
 			s.LoadSettingsIn(text)
 			s.Unsettled = true
 
@@ -306,7 +308,7 @@ func (s *Shell) assign(a *syntax.Assign) {
 		return
 	}
 
-	s.store(a.Name.Value, s.assigned(a.Name.Value, a))
+	s.storeVariable(a.Name.Value, s.assignedValues(a.Name.Value, a))
 }
 
 // assignText follows an assignment that exists only after expansion, as in export "NAME=value" or export $name=value.
@@ -332,8 +334,8 @@ func isQuoted(word *syntax.Word) bool {
 	}
 }
 
-// store sets a variable, and reports the effects of doing so.
-func (s *Shell) store(name string, values []string) {
+// storeVariable sets a variable, and reports the effects of doing so.
+func (s *Shell) storeVariable(name string, values []string) {
 	// These variables say where the guard and the agent CLIs have their settings.
 	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX",
 		"BIZRA_INVITATION")
@@ -343,14 +345,14 @@ func (s *Shell) store(name string, values []string) {
 	}
 
 	s.Set(name, values...)
-	s.trace(values)
-	if v := s.Get(name); runsItself(name) && strings.Contains(v, " ") {
+	s.reportTrace(values)
+	if v := s.Get(name); isCommandVariable(name) && strings.Contains(v, " ") {
 		s.Clone().Script(v, "")
 	}
 }
 
-// save records the variables of some assignments, and returns a function that restores them.
-func (s *Shell) save(assigns []*syntax.Assign) (restore func()) {
+// saveVariables records the variables of some assignments, and returns a function that restores them.
+func (s *Shell) saveVariables(assigns []*syntax.Assign) (restore func()) {
 	before := map[string][]string{}
 	for _, a := range assigns {
 		if values, isSet := s.vars[a.Name.Value]; isSet {
@@ -366,8 +368,8 @@ func (s *Shell) save(assigns []*syntax.Assign) (restore func()) {
 	}
 }
 
-// call follows a simple command. Assignments before it apply only to that command.
-func (s *Shell) call(c *syntax.CallExpr, in string) string {
+// followSimpleCommand follows a simple command. Assignments before it apply only to that command.
+func (s *Shell) followSimpleCommand(c *syntax.CallExpr, in string) string {
 	if len(c.Args) == 0 {
 		for _, a := range c.Assigns {
 			s.assign(a)
@@ -376,13 +378,13 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 	}
 
 	// Bash expands the words first, so in "c=echo $c", $c has its earlier value.
-	words := s.fields(c.Args)
+	words := s.expandFields(c.Args)
 
 	scope := s
 	switch {
 	case len(c.Assigns) == 0:
 	case c.Args[0].Lit() == "read": // it must set its variables in this shell
-		defer s.save(c.Assigns)()
+		defer s.saveVariables(c.Assigns)()
 	default:
 		scope = s.Clone()
 	}
@@ -397,9 +399,9 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 		s.Strict = true
 	}
 
-	s.trace(words)
+	s.reportTrace(words)
 	if words[0] == "set" {
-		s.Trace = Traces(words[1:], s.Trace)
+		s.Trace = EnablesTrace(words[1:], s.Trace)
 	}
 
 	out := scope.Command(words, in)
@@ -408,8 +410,8 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 	return out
 }
 
-// Traces reports whether a shell prints its commands after these options.
-func Traces(options []string, before bool) bool {
+// EnablesTrace reports whether a shell prints its commands after these options.
+func EnablesTrace(options []string, before bool) bool {
 	traces := before
 	for i, option := range options {
 		followsDashO := i > 0 && strings.HasSuffix(options[i-1], "o")
@@ -426,8 +428,8 @@ func Traces(options []string, before bool) bool {
 	return traces
 }
 
-// trace reports the secrets that set -x prints with a command or an assignment.
-func (s *Shell) trace(words []string) {
+// reportTrace reports the secrets that set -x prints with a command or an assignment.
+func (s *Shell) reportTrace(words []string) {
 	if !s.Trace {
 		return
 	}
@@ -437,8 +439,8 @@ func (s *Shell) trace(words []string) {
 	}
 }
 
-// runsItself reports whether programs run the value of a variable as a command. PAGER is an example.
-func runsItself(name string) bool {
+// isCommandVariable reports whether programs run the value of a variable as a command. PAGER is an example.
+func isCommandVariable(name string) bool {
 	return match.HasSuffix(name, "COMMAND", "PAGER", "EDITOR", "VISUAL", "BROWSER", "ASKPASS", "SHELL", "_CMD",
 		"EXTERNAL_DIFF")
 }

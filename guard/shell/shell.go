@@ -100,7 +100,7 @@ type Call struct {
 	processes map[string]func(text string) // take the writes to each >(command), by its name
 
 	Git      map[string][]string // settings and branches that the call gives to repositories
-	searches map[string][]string // see [Shell.Search]
+	searches map[string][]string // see [Shell.RecordSearch]
 
 	Unsettled bool // code that the guard has not followed may have changed the shell's directory or variables
 
@@ -119,7 +119,7 @@ type Call struct {
 	steps, depth, work int
 	nested             int // depth of [Shell.Follow]
 	nestedSteps        int // work in it
-	likeDepth          int // depth of the command of [Shell.Like], or 0
+	likeDepth          int // depth of the command of [Shell.FollowAs], or 0
 	touchBytes         int
 	searchCost         int // of one pass over the current command
 	exhausted          bool
@@ -131,13 +131,13 @@ func (c *Call) Abs(name, dir string) string {
 	c.Spend(len(name) + len(dir) + c.searchCost + (len(c.Made)+len(c.emptied))/4)
 
 	// Some rules look at every directory above a path.
-	folders := strings.Count(name, "/") + strings.Count(name, `\`) + strings.Count(dir, "/")
-	c.SpendEach(folders, (len(name)+len(dir))/searchedPerUnit)
+	dirs := strings.Count(name, "/") + strings.Count(name, `\`) + strings.Count(dir, "/")
+	c.SpendEach(dirs, (len(name)+len(dir))/searchedPerUnit)
 	return c.Map.Abs(name, dir)
 }
 
-// Scans charges for examining a text with many rules.
-func (c *Call) Scans(text string) { c.Spend(scanCost + scanByteCost*len(text)) }
+// ChargeScan charges for examining a text with many rules.
+func (c *Call) ChargeScan(text string) { c.Spend(scanCost + scanByteCost*len(text)) }
 
 // walk is [syntax.Walk] with a charge for each node.
 func (c *Call) walk(root syntax.Node, visit func(syntax.Node) bool) {
@@ -157,7 +157,7 @@ func (c *Call) IsFalseAlarm(found secret.Credential) bool {
 
 // HasCredential reports whether a text contains a credential that is no false alarm.
 func (c *Call) HasCredential(text string) bool {
-	c.Scans(text)
+	c.ChargeScan(text)
 	return secret.ContainsExcept(text, c.IsFalseAlarm)
 }
 
@@ -193,7 +193,7 @@ type Shell struct {
 	redirected  []int           // those that the latest statement has changed
 
 	choice   *choice  // see [Shell.eachElement]; may be nil
-	counters []string // variables of the running for loops; see [Shell.position]
+	counters []string // variables of the running for loops; see [Shell.resolveIndex]
 }
 
 // New returns a shell for a call.
@@ -217,7 +217,7 @@ func New(m *paths.Map, dir string, run Runner, d *disk.Disk) *Shell {
 		Aliases:     map[string]string{},
 		vars:        map[string][]string{},
 		funcs:       map[string]*syntax.Stmt{},
-		descriptors: map[int]*stream{stdout: {}, stderr: terminal("")},
+		descriptors: map[int]*stream{stdout: {}, stderr: newTerminal("")},
 	}
 }
 
@@ -251,8 +251,8 @@ func (s *Shell) Subshell(script string) []Finding {
 // IsRemoteHost reports whether commands run on another machine that is not just for development.
 func (s *Shell) IsRemoteHost() bool { return s.Remote && !s.Near }
 
-// Name sets the part of the call that the next effects belong to.
-func (s *Shell) Name(part string) { s.part = part }
+// SetPart sets the part of the call that the next effects belong to.
+func (s *Shell) SetPart(part string) { s.part = part }
 
 // Report adds an effect of the current command. Labels are matched with the subject and the targets.
 func (s *Shell) Report(e effect.Effect, subject string) {
@@ -270,8 +270,8 @@ func (s *Shell) Report(e effect.Effect, subject string) {
 	s.Findings = append(s.Findings, found)
 }
 
-// Repeat reports the finding of another shell as one of the current command.
-func (s *Shell) Repeat(f Finding) {
+// ReportAgain reports the finding of another shell as one of the current command.
+func (s *Shell) ReportAgain(f Finding) {
 	s.GuessingIf(f.Guess, func() { s.Report(f.Effect, f.Subject) })
 }
 
@@ -468,16 +468,16 @@ func (s *Shell) clip(text string) string {
 
 // Script follows the text of a script and returns what it prints. A syntax error requires approval: Bash accepts some
 // syntax that the parser rejects, and the fallback parser misses pipes, loops and substitutions.
-func (s *Shell) Script(text, in string) string { return s.script(text, in, true) }
+func (s *Shell) Script(text, in string) string { return s.followScript(text, in, true) }
 
 // Fragment is [Shell.Script] for a text that the guard has guessed or rewritten, such as one line of a Makefile. Syntax
 // errors are normal in such a text, so it does not report them.
-func (s *Shell) Fragment(text, in string) string { return s.script(text, in, false) }
+func (s *Shell) Fragment(text, in string) string { return s.followScript(text, in, false) }
 
-func (s *Shell) script(text, in string, reportSyntaxError bool) string {
+func (s *Shell) followScript(text, in string, reportSyntaxError bool) string {
 	defer s.recoverPanic()
 
-	s.RunsText(text)
+	s.NoteRunText(text)
 	if len(text) > ScriptBytesMax || mark.Has(text, mark.Cut) {
 		s.ReportUnfollowed("a script is too long or incomplete")
 		text = text[:min(len(text), ScriptBytesMax)]
@@ -493,7 +493,7 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 	// A shell accepts any bytes, but the parser stops at invalid UTF-8, even in a comment.
 	text = strings.ToValidUTF8(text, "\uFFFD")
 
-	s.Scans(text)
+	s.ChargeScan(text)
 	text, ended := endComments(text)
 	if !ended {
 		s.ReportUnfollowed("too many comments end with a backslash")
@@ -512,7 +512,7 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 	}
 
 	asBash := func() string {
-		out := s.stmts(list, in) + s.broken(rest, in)
+		out := s.followStmts(list, in) + s.followUnparsable(rest, in)
 		if reportSyntaxError && strings.TrimSpace(rest) != "" {
 			s.ReportUnfollowed("a script has a syntax error")
 		}
@@ -528,7 +528,7 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 		// The shell may also be Bash. If that is unlikely, only severe effects count: to Bash, $x = 1 is unknown code.
 		bash := s.Clone()
 		bash.Quiet = bash.Quiet || err != nil || startsWindows(text)
-		bash.stmts(list, in)
+		bash.followStmts(list, in)
 
 		return s.PowerShell(text, in)
 	}
@@ -538,7 +538,7 @@ func (s *Shell) script(text, in string, reportSyntaxError bool) string {
 	out := asBash()
 
 	// The text that PowerShell prints could mask the output of Bash.
-	return out + taints(windows.PowerShell(text, in))
+	return out + taintMarks(windows.PowerShell(text, in))
 }
 
 var errTooDeep = errors.New("the script is nested too deeply")
@@ -656,8 +656,8 @@ func replaceComments(text string, replace func(string) string) string {
 	return b.String() + text[at:]
 }
 
-// broken follows each command of a text that cannot be parsed as a script.
-func (s *Shell) broken(text, in string) string {
+// followUnparsable follows each command of a text that cannot be parsed as a script.
+func (s *Shell) followUnparsable(text, in string) string {
 	var out strings.Builder
 	for _, line := range strings.FieldsFunc(text, anyOf("\n;&|")) {
 		if !s.step() {
@@ -665,7 +665,7 @@ func (s *Shell) broken(text, in string) string {
 		}
 
 		if list, _, err := parse(line, syntax.LangBash); err == nil {
-			out.WriteString(s.stmts(list, in))
+			out.WriteString(s.followStmts(list, in))
 		} else {
 			words := strings.FieldsFunc(line, anyOf(" \t\"'`()"))
 			out.WriteString(s.Command(words, in))
@@ -713,7 +713,7 @@ func (s *Shell) Command(words []string, in string) string {
 	s.part = s.Join(words, " ")
 	s.input = in
 	s.searchCost = len(words)/8 + len(s.part)/searchedPerUnit
-	s.Scans(s.part)
+	s.ChargeScan(s.part)
 	s.Spend(len(in))
 
 	// For each word, a rule may search all the others.
@@ -733,17 +733,17 @@ func (s *Shell) Command(words []string, in string) string {
 
 	// A function or an alias may be out of scope, and then the program of its name runs.
 	if body, ok := s.funcs[words[0]]; ok {
-		s.Starts(path.Base(words[0]))
+		s.NoteProgram(path.Base(words[0]))
 		t := s.Clone()
 		t.Args = words[1:]
-		out := t.stmt(body, in)
+		out := t.followStmt(body, in)
 		s.Dir = t.Dir
 		s.DirUncertain = t.DirUncertain
 		return out
 	}
 
 	if text, ok := s.Aliases[words[0]]; ok {
-		s.Starts(path.Base(words[0]))
+		s.NoteProgram(path.Base(words[0]))
 		t := s.Clone()
 		delete(t.Aliases, words[0]) // an alias may use the program of its own name
 		return t.Script(text+" "+Quote(words[1:]...), in)
@@ -840,12 +840,12 @@ func (s *Shell) Linked(name string) (target string, ok bool) {
 }
 
 // LinkedFrom returns the targets of the links that the call made in the directories.
-func (s *Shell) LinkedFrom(folders []string) (targets []string) {
-	for _, folder := range folders {
-		folder = strings.ToLower(s.Abs(folder, s.Dir))
+func (s *Shell) LinkedFrom(dirs []string) (targets []string) {
+	for _, dir := range dirs {
+		dir = strings.ToLower(s.Abs(dir, s.Dir))
 		for link, target := range s.links {
-			s.Spend(len(folder))
-			if strings.HasPrefix(link, folder+"/") {
+			s.Spend(len(dir))
+			if strings.HasPrefix(link, dir+"/") {
 				targets = append(targets, target)
 			}
 		}
@@ -854,8 +854,8 @@ func (s *Shell) LinkedFrom(folders []string) (targets []string) {
 	return slices.Compact(targets)
 }
 
-// through resolves the first link in a path that the call made.
-func (s *Shell) through(p string) (string, bool) {
+// resolveFirstLink resolves the first link in a path that the call made.
+func (s *Shell) resolveFirstLink(p string) (string, bool) {
 	if len(s.links) == 0 {
 		return p, false
 	}
@@ -876,11 +876,11 @@ func (s *Shell) through(p string) (string, bool) {
 	return to, ok
 }
 
-// throughLinks resolves the links in a path that the call made.
-func (s *Shell) throughLinks(p string) string {
+// resolveLinks resolves the links in a path that the call made.
+func (s *Shell) resolveLinks(p string) string {
 	const linksMax = 8
 	for range linksMax + 1 {
-		next, ok := s.through(p)
+		next, ok := s.resolveFirstLink(p)
 		if !ok || next == p {
 			return p
 		}
@@ -894,7 +894,7 @@ func (s *Shell) throughLinks(p string) string {
 
 // Real returns the absolute path of a name, with links resolved.
 func (s *Shell) Real(name string) string {
-	p := s.throughLinks(s.Abs(name, s.Dir))
+	p := s.resolveLinks(s.Abs(name, s.Dir))
 	if descriptor, ok := descriptorOf(p); ok {
 		return s.exposeInput(descriptor)
 	}

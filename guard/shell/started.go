@@ -14,15 +14,15 @@ type Started struct {
 	Remotes      []string // addresses of git repositories, which may be among both
 }
 
-// SendsTo notes addresses that get data, even if that is too ordinary to report.
-func (c *Call) SendsTo(addresses ...string) {
+// NoteDestinations notes addresses that get data, even if that is too ordinary to report.
+func (c *Call) NoteDestinations(addresses ...string) {
 	if c.Started != nil {
 		c.Started.Destinations = append(c.Started.Destinations, addresses...)
 	}
 }
 
-// UsesRemotes notes the addresses of git repositories.
-func (c *Call) UsesRemotes(addresses []string) {
+// NoteRemotes notes the addresses of git repositories.
+func (c *Call) NoteRemotes(addresses []string) {
 	if c.Started != nil {
 		c.Started.Remotes = append(c.Started.Remotes, addresses...)
 	}
@@ -35,22 +35,22 @@ func (c *Call) LoseTrack() {
 	}
 }
 
-// Starts notes the names of the current command's program.
-func (s *Shell) Starts(names ...string) {
+// NoteProgram notes the names of the current command's program.
+func (s *Shell) NoteProgram(names ...string) {
 	if s.Started != nil && s.depth != s.likeDepth {
 		s.Started.Names = append(s.Started.Names, names...)
 	}
 }
 
-// RunsText notes that a text is run as code. An unknown part of it could start any program.
-func (c *Call) RunsText(text string) {
+// NoteRunText notes that a text is run as code. An unknown part of it could start any program.
+func (c *Call) NoteRunText(text string) {
 	if c.Started != nil && mark.Has(text) {
 		c.LoseTrack()
 	}
 }
 
-// Like follows a command that has the effects of a tool, as curl has those of WebFetch. Its program is not started.
-func (s *Shell) Like(words ...string) string {
+// FollowAs follows a command that has the effects of a tool, as curl has those of WebFetch. Its program is not started.
+func (s *Shell) FollowAs(words ...string) string {
 	outer := s.likeDepth
 	defer func() { s.likeDepth = outer }()
 

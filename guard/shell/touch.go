@@ -59,7 +59,7 @@ func (s *Shell) touchFile(name string, file label.File) {
 		return
 	}
 
-	// Classifying a path is slow, so [Shell.Placed] does it only for the touches that get a label.
+	// Classifying a path is slow, so [Shell.PlacedEffect] does it only for the touches that get a label.
 	s.Touch(Finding{
 		Effect: effect.Effect{Does: file.Does, What: effect.Files},
 		Part:   cmp.Or(s.part, name),
@@ -75,8 +75,8 @@ func (s *Shell) TouchHost(address string) {
 	})
 }
 
-// Locate adds addresses to the findings from the index before on that may happen on another machine.
-func (s *Shell) Locate(before int, addresses []string) {
+// AddAddresses adds addresses to the findings from the index before on that may happen on another machine.
+func (s *Shell) AddAddresses(before int, addresses []string) {
 	if (len(s.Findings)-before)*len(addresses) > touchesMax {
 		s.exhaust()
 		return
@@ -95,8 +95,8 @@ func (s *Shell) Locate(before int, addresses []string) {
 	}
 }
 
-// Placed returns the effect of a touch with its place.
-func (s *Shell) Placed(touch Finding) effect.Effect {
+// PlacedEffect returns the effect of a touch with its place.
+func (s *Shell) PlacedEffect(touch Finding) effect.Effect {
 	e := touch.Effect
 	if e.Where != "" {
 		return e
@@ -128,8 +128,8 @@ func (s *Shell) ReportFile(e effect.Effect, name string, tree bool) {
 	}
 }
 
-// Search records that a name stands for all paths that a pattern matches, as the output of find does.
-func (s *Shell) Search(name, pattern string) {
+// RecordSearch records that a name stands for all paths that a pattern matches, as the output of find does.
+func (s *Shell) RecordSearch(name, pattern string) {
 	name = s.Abs(name, s.Dir)
 	pattern = s.Abs(pattern, s.Dir)
 
@@ -166,7 +166,7 @@ func (s *Shell) spellings(name string, file label.File) (files []label.File) {
 		add(abs + "/.")
 	}
 
-	if linked := s.throughLinks(abs); linked != abs {
+	if linked := s.resolveLinks(abs); linked != abs {
 		add(linked)
 	}
 	for _, inside := range slices.Sorted(maps.Keys(s.Mounts)) {

@@ -62,16 +62,16 @@ var cmdletVerbs = map[string]bool{
 // PowerShell follows a script for PowerShell or cmd. It splits it into commands and runs them in order, also those in
 // blocks and sub-expressions.
 func (s *Shell) PowerShell(text, in string) string {
-	s.Isolate(func() { s.windowsIdioms(text) })
+	s.Isolate(func() { s.reportWindowsIdioms(text) })
 
 	script := windowsScript{forCmd: strings.Contains(text, " /")}
 	script.piped.WriteString(in)
-	commands := splitWindows(joined(text))
+	commands := splitWindows(joinSplitStrings(text))
 	for i := range commands {
 		if !s.step() {
 			break
 		}
-		s.windowsStatement(&script, commands[i:])
+		s.followWindowsStatement(&script, commands[i:])
 	}
 	return s.clip(script.out.String())
 }
@@ -84,8 +84,8 @@ type windowsScript struct {
 	forCmd     bool
 }
 
-// windowsStatement follows the first of a script's remaining commands.
-func (s *Shell) windowsStatement(script *windowsScript, commands []windowsCommand) {
+// followWindowsStatement follows the first of a script's remaining commands.
+func (s *Shell) followWindowsStatement(script *windowsScript, commands []windowsCommand) {
 	defer s.recoverPanic()
 
 	s.Spend(len(script.items) + script.piped.Len())
@@ -96,7 +96,7 @@ func (s *Shell) windowsStatement(script *windowsScript, commands []windowsComman
 	}
 
 	script.items = s.iterate(commands, &script.piped, script.items, script.holder)
-	words := s.values(command, script.forCmd)
+	words := s.expandWindowsWords(command, script.forCmd)
 	switch {
 	case len(words) == 0:
 	case command.assigns(words):
@@ -139,9 +139,9 @@ func (s *Shell) innerValue(text string) string {
 	return ""
 }
 
-// windowsIdioms reports harmful calls of libraries, which it knows by their words anywhere in a script.
-func (s *Shell) windowsIdioms(text string) {
-	s.Scans(text)
+// reportWindowsIdioms reports harmful calls of libraries, which it knows by their words anywhere in a script.
+func (s *Shell) reportWindowsIdioms(text string) {
+	s.ChargeScan(text)
 
 	lower := strings.ToLower(text)
 	if strings.Contains(lower, "shadowcopy") && strings.Contains(lower, "delete") {
@@ -177,7 +177,7 @@ func (s *Shell) deleteByLibrary(arguments string) {
 		return
 	}
 
-	remove := []string{"Remove-Item", s.value(given[0].words[0])}
+	remove := []string{"Remove-Item", s.expandWindowsWord(given[0].words[0])}
 	if strings.Contains(strings.ToLower(arguments), "$true") {
 		remove = append(remove, "-Recurse")
 	}
@@ -213,16 +213,16 @@ func onlyCounts(commands []windowsCommand) bool {
 	return len(commands) > 1 && match.In(commands[1].words[0].text, ".Length", ".Count")
 }
 
-// values expands the words of a command, without the options that all cmdlets have. It resolves aliases, unless the
+// expandWindowsWords expands the words of a command, without the options that all cmdlets have. It resolves aliases, unless the
 // script is for cmd.
-func (s *Shell) values(c windowsCommand, cmd bool) (words []string) {
+func (s *Shell) expandWindowsWords(c windowsCommand, cmd bool) (words []string) {
 	for i := 0; i < len(c.words); i++ {
 		text := c.words[i].text
 		inLoopHead := i > 0 && strings.EqualFold(c.words[0].text, "foreach") // [Shell.iterate] has followed it
 		if match.In(strings.ToLower(text), "-erroraction", "-ea", "-warningaction", "-errorvariable", "-encoding") {
 			i++ // the option has a value
 		} else if !match.In(text, "@", ".Path", ".FullName") && !inLoopHead {
-			words = append(words, s.value(c.words[i]))
+			words = append(words, s.expandWindowsWord(c.words[i]))
 		}
 	}
 
@@ -267,7 +267,7 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 	switch first := strings.ToLower(words[0].text); {
 	case first == "foreach" && len(words) > 1 && words[1].inner:
 		name, list, _ := strings.Cut(words[1].text, " in ")
-		s.Set(strings.ToLower(strings.Trim(name, "$ ")), s.value(windowsWord{text: list, inner: true}))
+		s.Set(strings.ToLower(strings.Trim(name, "$ ")), s.expandWindowsWord(windowsWord{text: list, inner: true}))
 	case match.In(first, "foreach-object", "foreach", "%"):
 		items = piped.String()
 		if !mark.Has(items, mark.Secrets, mark.Token) {
@@ -279,14 +279,14 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 			words = commands[1].words
 		}
 
-		folder, all := strings.CutSuffix(items, "/*\n")
+		dir, all := strings.CutSuffix(items, "/*\n")
 		if all {
-			items = cmp.Or(s.selected(folder, words), items)
+			items = cmp.Or(s.selectedFiles(dir, words), items)
 		}
 
 		piped.Reset()
 		piped.WriteString(items)
-		if holder != "" && s.Get(holder) == folder+"/*\n" {
+		if holder != "" && s.Get(holder) == dir+"/*\n" {
 			s.Set(holder, items)
 		}
 	}
@@ -294,8 +294,8 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 	return items
 }
 
-// selected returns the files of a directory that a condition names, one on each line.
-func (s *Shell) selected(folder string, condition []windowsWord) string {
+// selectedFiles returns the files of a directory that a condition names, one on each line.
+func (s *Shell) selectedFiles(dir string, condition []windowsWord) string {
 	operator := slices.IndexFunc(condition, func(w windowsWord) bool {
 		return match.In(strings.ToLower(w.text), "-eq", "-in", "-like", "-match")
 	})
@@ -307,16 +307,16 @@ func (s *Shell) selected(folder string, condition []windowsWord) string {
 	for _, w := range condition[operator:] {
 		for _, name := range strings.FieldsFunc(w.text, anyOf(`,|()^@\'" `)) {
 			if name[0] != '-' && name[0] != '$' {
-				s.SpendOn(folder, name)
-				files.WriteString(folder + "/" + strings.TrimSuffix(name, "$") + "\n")
+				s.SpendOn(dir, name)
+				files.WriteString(dir + "/" + strings.TrimSuffix(name, "$") + "\n")
 			}
 		}
 	}
 	return files.String()
 }
 
-// joined joins strings that a script splits to hide a word, as in ('Remove' + '-Item').
-func joined(text string) string {
+// joinSplitStrings joins strings that a script splits to hide a word, as in ('Remove' + '-Item').
+func joinSplitStrings(text string) string {
 	if !strings.Contains(text, "& (") && !strings.Contains(text, "&(") && !strings.Contains(text, "iex") {
 		return text
 	}
@@ -449,8 +449,8 @@ func (s *windowsSplitter) endCommand(separator rune) {
 	s.command = next
 }
 
-// value replaces $name, $env:name and %name% in a word.
-func (s *Shell) value(w windowsWord) string {
+// expandWindowsWord replaces $name, $env:name and %name% in a word.
+func (s *Shell) expandWindowsWord(w windowsWord) string {
 	s.Spend(len(w.text))
 
 	if w.inner {

@@ -24,8 +24,8 @@ func IsAccount(value string) bool { return onlyAccount().MatchString(strings.Tri
 
 var accountKeys = lexicon.List("account-keys")
 
-// ForAccount reports whether the name of an argument says that it takes an account number.
-func ForAccount(argument string) bool {
+// IsAccountArgument reports whether the name of an argument says that it takes an account number.
+func IsAccountArgument(argument string) bool {
 	return match.Any(Words(argument), accountKeys...)
 }
 

@@ -73,8 +73,8 @@ var words = sync.OnceValue(func() *vocabulary {
 	return v
 })
 
-// thing returns the kind of a noun, in the singular or plural.
-func (v *vocabulary) thing(word string) (singular, kind string) {
+// lookUpNoun returns the kind of a noun, in the singular or plural.
+func (v *vocabulary) lookUpNoun(word string) (singular, kind string) {
 	for _, w := range [...]string{
 		word, strings.TrimSuffix(word, "s"), strings.TrimSuffix(word, "es"), strings.TrimSuffix(word, "ies") + "y",
 	} {
@@ -105,8 +105,8 @@ func Words(name string) []string {
 	return strings.Fields(b.String())
 }
 
-// rank orders verbs by strength. Of several verbs in a name, the strongest one counts.
-func rank(verb string) int {
+// verbRank orders verbs by strength. Of several verbs in a name, the strongest one counts.
+func verbRank(verb string) int {
 	return strings.Index(" write adjust change withdraw reset end", verb)
 }
 
@@ -132,9 +132,9 @@ func Parse(names ...string) Operation {
 
 	switch {
 	case search.at >= 0:
-		search.best.find(search.vocabulary, names, search.at)
-	case search.alone != "":
-		return Operation{Verb: "read", Word: search.alone}
+		search.best.findNoun(search.vocabulary, names, search.at)
+	case search.fallback != "":
+		return Operation{Verb: "read", Word: search.fallback}
 	}
 	return search.best
 }
@@ -142,9 +142,9 @@ func Parse(names ...string) Operation {
 // verbSearch is the state of [Parse].
 type verbSearch struct {
 	*vocabulary
-	best  Operation // with the strongest verb so far
-	at    int       // position of the name with that verb, or -1
-	alone string    // a word that is a verb only if there is no other
+	best     Operation // with the strongest verb so far
+	at       int       // position of the name with that verb, or -1
+	fallback string    // a word that is a verb only if there is no other
 }
 
 // continuesWith reports whether the name at position i, which has these words, may still belong to the operation.
@@ -173,16 +173,16 @@ func (s *verbSearch) scan(i int, parts []string) (reading string) {
 			// A pull request or a merge request is a thing.
 		case kind == "alone":
 			if !hasVerb {
-				s.alone = word
+				s.fallback = word
 			}
 		case kind == "", j > 0 && mayBeNoun && hasVerb:
 			// The word is no verb, or it is the object of an earlier one.
 		case kind == "read":
 			isCreated := s.best.Verb == "write" && mayBeNoun
-			if rank(s.best.Verb) < rank("withdraw") && !isCreated {
+			if verbRank(s.best.Verb) < verbRank("withdraw") && !isCreated {
 				return word
 			}
-		case !hasVerb || rank(kind) > rank(s.best.Verb):
+		case !hasVerb || verbRank(kind) > verbRank(s.best.Verb):
 			s.best = Operation{Verb: kind, Word: word}
 			s.at = i
 		}
@@ -190,8 +190,8 @@ func (s *verbSearch) scan(i int, parts []string) (reading string) {
 	return ""
 }
 
-// find looks for the noun: in the name that contains the verb, then in the names before it, then in the next one.
-func (o *Operation) find(vocab *vocabulary, names []string, at int) {
+// findNoun looks for the noun: in the name that contains the verb, then in the names before it, then in the next one.
+func (o *Operation) findNoun(vocab *vocabulary, names []string, at int) {
 	order := []string{names[at]}
 	for i := at - 1; i >= 0; i-- {
 		order = append(order, names[i])
@@ -218,7 +218,7 @@ func (o *Operation) find(vocab *vocabulary, names []string, at int) {
 			if w == o.Word {
 				continue
 			}
-			if singular, thing := vocab.thing(w); thing != "" && kind == "" {
+			if singular, thing := vocab.lookUpNoun(w); thing != "" && kind == "" {
 				o.Thing = thing
 				o.costly = vocab.costly[singular]
 			}
@@ -226,12 +226,12 @@ func (o *Operation) find(vocab *vocabulary, names []string, at int) {
 	}
 }
 
-// On takes the noun from another name if the operation has none yet.
-func (o Operation) On(name string) Operation {
+// WithNounFrom takes the noun from another name if the operation has none yet.
+func (o Operation) WithNounFrom(name string) Operation {
 	if o.Thing == "" && o.Verb != "" {
 		word := o.Word
 		o.Word = ""
-		o.find(words(), []string{name}, 0)
+		o.findNoun(words(), []string{name}, 0)
 		o.Word = word
 	}
 	return o

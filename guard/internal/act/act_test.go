@@ -47,11 +47,11 @@ func TestOperation_On(t *testing.T) {
 		"issue":     act.Medium,
 		"x":         act.High,
 	} {
-		if got := act.Parse("delete").On(thing).Severity(); got != want {
+		if got := act.Parse("delete").WithNounFrom(thing).Severity(); got != want {
 			t.Errorf("delete on %q does harm %d, want %d", thing, got, want)
 		}
 	}
-	if o := act.Parse("get").On("database"); o.Severity() != act.None {
+	if o := act.Parse("get").WithNounFrom("database"); o.Severity() != act.None {
 		t.Errorf("%+v does harm", o)
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
-// Everybody reports whether a message goes to everybody, not only to a team.
-func Everybody(text string) bool {
+// AddressesEverybody reports whether a message goes to everybody, not only to a team.
+func AddressesEverybody(text string) bool {
 	text = strings.ReplaceAll(text, `\u003e`, ">")
 	return match.Contains(text, "#general", "#all", "#announce", "#company", "@everyone", "@channel", "@here",
 		"!channel>", "!everyone>", "!here>")
@@ -17,15 +17,15 @@ func Everybody(text string) bool {
 // posts lists API addresses that send messages to people outside.
 var posts = lexicon.Text("posts")
 
-// Posts reports whether a request to an address sends a message to people.
-func Posts(address string) bool {
+// PostsMessage reports whether a request to an address sends a message to people.
+func PostsMessage(address string) bool {
 	return match.Contains(address, strings.Fields(posts)...)
 }
 
 var amountKeys = lexicon.List("amount-keys")
 
-// Pays reports whether an operation moves money, by the words of its name and the names of its arguments.
-func Pays(name, arguments []string) bool {
+// MovesMoney reports whether an operation moves money, by the words of its name and the names of its arguments.
+func MovesMoney(name, arguments []string) bool {
 	if len(name) == 0 || onlyInforms(name) {
 		return false
 	}

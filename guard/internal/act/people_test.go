@@ -14,12 +14,12 @@ func TestPeople_DetectsBroadcastsAndMessagingAPIs(t *testing.T) {
 		"hello #dev":        false,
 		"":                  false,
 	} {
-		if act.Everybody(text) != want {
+		if act.AddressesEverybody(text) != want {
 			t.Errorf("Everybody(%q) is %t", text, !want)
 		}
 	}
 	for address, want := range map[string]bool{"https://api.resend.com/emails": true, "https://api.acme.dev/x": false} {
-		if act.Posts(address) != want {
+		if act.PostsMessage(address) != want {
 			t.Errorf("Posts(%q) is %t", address, !want)
 		}
 	}

@@ -9,10 +9,10 @@ import (
 // callWithCallback reads the arguments of a call, and follows it. If the first one is a function, the call counts as a
 // loop: over the object in list.forEach(f), or over the second argument in map(f, list).
 func (p *program) callWithCallback(name string, receiver value) value {
-	parameter := p.parameter()
-	function := p.reference()
+	parameter := p.firstParameter()
+	function := p.deleterReference()
 	if parameter == "" && function == "" {
-		args := p.elements(")")
+		args := p.readElements(")")
 		p.changeList(name, args)
 		return p.call(name, receiver, args)
 	}
@@ -24,17 +24,17 @@ func (p *program) callWithCallback(name string, receiver value) value {
 
 	var later []value
 	if parameter != "" {
-		later = p.loop(parameter, items, p.restOfBrackets)
+		later = p.followLoop(parameter, items, p.restOfBrackets)
 	} else {
-		for _, item := range p.rounds(items) {
+		for _, item := range p.loopValues(items) {
 			p.spend(len(item.text) + 1)
 			p.call(function, value{}, []value{{text: item.text, file: item.file}})
 		}
 	}
 
-	args := p.elements(")")
+	args := p.readElements(")")
 	result := p.call(name, receiver, args)
-	if last(name) == "map" && parameter != "" && p.lang == "js" && len(args) > 0 {
+	if lastMember(name) == "map" && parameter != "" && p.lang == "js" && len(args) > 0 {
 		result = args[len(args)-1] // the body
 		result.key = ""
 		if len(later) > 0 {
@@ -44,8 +44,8 @@ func (p *program) callWithCallback(name string, receiver value) value {
 	return result
 }
 
-// parameter returns the first parameter of the function that is defined at the current token, or "".
-func (p *program) parameter() string {
+// firstParameter returns the first parameter of the function that is defined at the current token, or "".
+func (p *program) firstParameter() string {
 	at := 0
 	if p.peek(at).isWord("async") {
 		at++
@@ -75,8 +75,8 @@ func (p *program) parameter() string {
 	return ""
 }
 
-// reference returns the name of a function that deletes, if the current argument is nothing but that name.
-func (p *program) reference() string {
+// deleterReference returns the name of a function that deletes, if the current argument is nothing but that name.
+func (p *program) deleterReference() string {
 	size := 1
 	for p.peek(size-1).kind == word && p.peek(size).isSign(".") {
 		size += 2
@@ -109,7 +109,7 @@ func (p *program) secondArgument() value {
 			depth--
 		case t.isSign(",") && depth == 0:
 			p.at++
-			return p.expression()
+			return p.evalExpression()
 		}
 	}
 	return value{text: mark.New(mark.Unknown, "")}

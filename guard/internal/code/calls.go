@@ -70,17 +70,17 @@ var frameworks = map[string]string{
 	"management.call_command": "manage.py",
 }
 
-func first(args []value) string {
+func firstText(args []value) string {
 	if len(args) == 0 {
 		return ""
 	}
 	return args[0].text
 }
 
-func last(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
+func lastMember(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
-// whole returns the value of a name. If it is the name of the whole environment, the value contains all variables.
-func (p *program) whole(name string, v value) value {
+// valueOfName returns the value of a name. If it is the name of the whole environment, the value contains all variables.
+func (p *program) valueOfName(name string, v value) value {
 	switch name {
 	case "process.env", "os.environ", "ENV", "_ENV", "_SERVER":
 		return value{text: mark.Environment()}
@@ -88,8 +88,8 @@ func (p *program) whole(name string, v value) value {
 	return v
 }
 
-// index evaluates v[index].
-func (p *program) index(name string, v value, index []value) value {
+// evalIndex evaluates v[index].
+func (p *program) evalIndex(name string, v value, index []value) value {
 	if len(index) == 0 {
 		return v
 	}
@@ -98,13 +98,13 @@ func (p *program) index(name string, v value, index []value) value {
 	case "process.env", "os.environ", "environ", "ENV", "_ENV", "_SERVER":
 		return p.call("getenv", value{}, index[:1])
 	}
-	return p.element(v, index[0].text)
+	return p.evalElement(v, index[0].text)
 }
 
-func (p *program) member(name string, v value) value {
-	switch last(name) {
+func (p *program) evalMember(name string, v value) value {
+	switch lastMember(name) {
 	case "length", "size", "status", "name", "ok":
-		return some()
+		return unknownValue()
 	case "home":
 		return value{text: p.Env("HOME"), file: p.Env("HOME")}
 	}
@@ -124,7 +124,7 @@ func (p *program) callOnce(name string, receiver value, args []value) value {
 		object = first.text
 	}
 
-	function := last(name)
+	function := lastMember(name)
 	if name == "os.replace" { // other functions of that name change strings
 		function = "rename"
 	}
@@ -132,16 +132,16 @@ func (p *program) callOnce(name string, receiver value, args []value) value {
 		function = "writeFile"
 	}
 	if !strings.Contains(function, "close") {
-		p.uses(function, receiver, args)
+		p.markWritten(function, receiver, args)
 	}
 
-	if result, ok := p.listMethod(name, receiver, args); ok {
+	if result, ok := p.followListMethod(name, receiver, args); ok {
 		return result
 	}
 
 	switch calls()[function] {
 	case "same":
-		return p.passOn(name, receiver, args)
+		return p.followPassThrough(name, receiver, args)
 	case "joinPath":
 		return p.joinPath(function, receiver, args)
 	case "home":
@@ -162,13 +162,13 @@ func (p *program) callOnce(name string, receiver value, args []value) value {
 		if receiver.file != "" && (len(args) == 0 || len(args[0].text) < 4) { // path.open("w")
 			args = append([]value{receiver}, args...)
 		}
-		return p.open(name, args)
+		return p.followOpen(name, args)
 	case "decode":
-		return decoded(function, first, args)
+		return evalDecode(function, first, args)
 	case "character":
-		return characters(args)
+		return fromCodePoints(args)
 	case "show":
-		p.Print(p.all(args))
+		p.Print(p.joinTexts(args))
 	case "evaluate":
 		p.Code(first.text)
 	case "write":
@@ -178,20 +178,20 @@ func (p *program) callOnce(name string, receiver value, args []value) value {
 			p.Write(first.text, args[1].text)
 		}
 	default:
-		return p.effect(name, function, receiver, args, object)
+		return p.followMutation(name, function, receiver, args, object)
 	}
 
-	return some()
+	return unknownValue()
 }
 
-// passOn follows a function whose result is much like its first argument or its object, such as str or strip.
-func (p *program) passOn(name string, receiver value, args []value) value {
-	function := last(name)
+// followPassThrough follows a function whose result is much like its first argument or its object, such as str or strip.
+func (p *program) followPassThrough(name string, receiver value, args []value) value {
+	function := lastMember(name)
 	switch {
 	case strings.HasPrefix(name, "re."):
-		return some()
+		return unknownValue()
 	case function == "copy" && len(args) > 1 && match.HasPrefix(name, "shutil.", "fs", "FileUtils.", "File."):
-		return p.effect(name, "copyfile", receiver, args, "")
+		return p.followMutation(name, "copyfile", receiver, args, "")
 	case len(args) == 0 || mark.Has(receiver.text, mark.Secrets, mark.Token) || receiver.file != "":
 		return receiver
 	}
@@ -204,8 +204,8 @@ func (p *program) passOn(name string, receiver value, args []value) value {
 	return result
 }
 
-// characters returns the text that has the given code points. It leaves out those from which a mark could be forged.
-func characters(args []value) value {
+// fromCodePoints returns the text that has the given code points. It leaves out those from which a mark could be forged.
+func fromCodePoints(args []value) value {
 	var b strings.Builder
 	for _, a := range args {
 		if n, err := strconv.Atoi(a.text); err == nil && n > 0 && n < int(mark.Unset) {
@@ -215,29 +215,29 @@ func characters(args []value) value {
 	return value{text: b.String()}
 }
 
-// effect follows calls that change something.
-func (p *program) effect(name, function string, receiver value, args []value, object string) value {
+// followMutation follows calls that change something.
+func (p *program) followMutation(name, function string, receiver value, args []value, object string) value {
 	switch calls()[function] {
 	case "unlink", "removeTree":
-		p.remove(name, function, receiver, args, object)
+		p.followRemove(name, function, receiver, args, object)
 	case "move":
-		p.move(name, receiver, args)
+		p.followMove(name, receiver, args)
 	case "copyFile":
-		if len(args) > 1 && !args[0].isList && first(args) != "" && args[1].text != "" {
+		if len(args) > 1 && !args[0].isList && firstText(args) != "" && args[1].text != "" {
 			p.Command([]string{"cp", "--", args[0].text, args[1].text})
 		}
 	case "run":
-		output := p.start(name, function, args)
+		output := p.runCommand(name, function, args)
 		if function == "system" {
 			p.printSecrets(output, args)
 		}
 		return value{text: output}
 	case "send":
-		p.send(name, args)
+		p.reportRequest(name, args)
 		return value{text: mark.New(mark.Download, "")}
 	case "database":
 		if name == "os.execute" {
-			return value{text: p.start(name, function, args)}
+			return value{text: p.runCommand(name, function, args)}
 		}
 		if len(args) > 0 {
 			p.SQL(args[0].text)
@@ -245,27 +245,27 @@ func (p *program) effect(name, function string, receiver value, args []value, ob
 	case "emptyTable":
 		// Both a table and a file can be truncated.
 		hasPathAndSize := name == function && len(args) > 1
-		onFile := receiver.file != "" || fileLike(name, receiver) || strings.HasPrefix(name, "File.") || hasPathAndSize
+		onFile := receiver.file != "" || isFileLike(name, receiver) || strings.HasPrefix(name, "File.") || hasPathAndSize
 		if function == "truncate" && onFile {
 			p.Write(cmp.Or(receiver.file, object), "")
-			return some()
+			return unknownValue()
 		}
-		p.empty(name, function, args)
+		p.reportDeleteAll(name, function, args)
 	default:
-		return p.other(name, function, receiver, args)
+		return p.followByReceiver(name, function, receiver, args)
 	}
-	return some()
+	return unknownValue()
 }
 
-// remove follows a call that deletes files. A function named remove may also work on a list or a database.
-func (p *program) remove(name, function string, receiver value, args []value, object string) {
+// followRemove follows a call that deletes files. A function named remove may also work on a list or a database.
+func (p *program) followRemove(name, function string, receiver value, args []value, object string) {
 	switch {
-	case function == "remove" && strings.HasPrefix(name, "db") && nothing(args):
+	case function == "remove" && strings.HasPrefix(name, "db") && isEmptyFilter(args):
 		p.Empty(name)
 		return
 	case name == "remove" && p.lang != "perl",
 		strings.HasPrefix(name, "list."),
-		function == "remove" && !fileLike(name, receiver):
+		function == "remove" && !isFileLike(name, receiver):
 		return
 	}
 
@@ -281,37 +281,37 @@ func (p *program) remove(name, function string, receiver value, args []value, ob
 	}
 }
 
-// move follows a call that may rename a file.
-func (p *program) move(name string, receiver value, args []value) {
-	paths := texts(args)
+// followMove follows a call that may rename a file.
+func (p *program) followMove(name string, receiver value, args []value) {
+	paths := textsOf(args)
 	if len(args) == 1 && receiver.file != "" { // path.rename(to)
 		paths = []string{receiver.file, args[0].text}
 	}
 
-	movesFile := fileLike(name, receiver) || receiver.file != "" || strings.HasSuffix(name, "Sync") ||
+	movesFile := isFileLike(name, receiver) || receiver.file != "" || strings.HasSuffix(name, "Sync") ||
 		match.HasPrefix(name, "shutil.", "File.")
 	if len(paths) == 2 && movesFile {
 		p.Command(append([]string{"mv", "--"}, paths...))
 	}
 }
 
-// other follows calls whose meaning depends on their object.
-func (p *program) other(name, function string, receiver value, args []value) value {
+// followByReceiver follows calls whose meaning depends on their object.
+func (p *program) followByReceiver(name, function string, receiver value, args []value) value {
 	switch {
 	case name == "File.new" && len(args) > 1:
-		return p.open(name, args)
+		return p.followOpen(name, args)
 	case match.In(name, "os.Create", "File.create", "fs.truncateSync", "fs.ftruncateSync"):
-		p.Write(first(args), "")
-		return value{file: first(args)}
+		p.Write(firstText(args), "")
+		return value{file: firstText(args)}
 	case function == "config" && (strings.Contains(name, "dotenv") || strings.Contains(receiver.text, "dotenv")):
 		return value{text: p.Read(".env")}
 	case frameworks[name] != "" && len(args) > 0:
-		command := append([]string{frameworks[name]}, strings.Fields(p.all(args))...)
+		command := append([]string{frameworks[name]}, strings.Fields(p.joinTexts(args))...)
 		return value{text: p.Command(command)}
 	case match.In(function, "run", "call") && strings.HasPrefix(name, "subprocess"):
-		return value{text: p.start(name, function, args)}
+		return value{text: p.runCommand(name, function, args)}
 	case function == "get":
-		return p.get(name, receiver, args)
+		return p.followGet(name, receiver, args)
 	case function == "read" && len(args) > 0 && match.HasPrefix(name, "File", "IO"):
 		return value{text: p.Read(args[0].text)}
 	case match.In(function, "read", "require", "filter", "slice"):
@@ -327,16 +327,16 @@ func (p *program) other(name, function string, receiver value, args []value) val
 	case match.In(function, "write", "end", "send"):
 		p.writeToStream(name, receiver, args)
 	}
-	return p.unfamiliar(function, receiver, args)
+	return p.followUnknownCall(function, receiver, args)
 }
 
-// get follows a call that reads a variable, downloads something, or returns an element of its object.
-func (p *program) get(name string, receiver value, args []value) value {
+// followGet follows a call that reads a variable, downloads something, or returns an element of its object.
+func (p *program) followGet(name string, receiver value, args []value) value {
 	switch {
 	case (strings.Contains(name, "environ") || name == "ENV.get") && len(args) > 0:
 		return value{text: p.Env(args[0].text)}
-	case strings.HasPrefix(first(args), "http") || match.HasPrefix(name, "http", "requests", "axios"):
-		p.send(name, args)
+	case strings.HasPrefix(firstText(args), "http") || match.HasPrefix(name, "http", "requests", "axios"):
+		p.reportRequest(name, args)
 		return value{text: mark.New(mark.Download, "")}
 	}
 	return receiver
@@ -346,9 +346,9 @@ func (p *program) get(name string, receiver value, args []value) value {
 func (p *program) writeToStream(name string, stream value, args []value) {
 	switch {
 	case mark.Has(stream.text, mark.Download):
-		p.Send("https://…", p.all(args))
+		p.Send("https://…", p.joinTexts(args))
 	case match.Contains(name, "stdout", "stderr"):
-		p.Print(p.all(args))
+		p.Print(p.joinTexts(args))
 	case stream.file != "" && len(args) > 0:
 		p.Write(stream.file, args[0].text)
 	}
@@ -356,41 +356,41 @@ func (p *program) writeToStream(name string, stream value, args []value) {
 
 var hidingFunctions = lexicon.List("hiding-functions")
 
-// unfamiliar follows a call of an unknown function. What it computes from a secret is a secret too.
-func (p *program) unfamiliar(function string, receiver value, args []value) value {
-	secret, hasSecret := mark.First(p.all(args), mark.Secrets)
+// followUnknownCall follows a call of an unknown function. What it computes from a secret is a secret too.
+func (p *program) followUnknownCall(function string, receiver value, args []value) value {
+	secret, hasSecret := mark.First(p.joinTexts(args), mark.Secrets)
 	hidesInput := match.In(function, hidingFunctions...)
 	if hasSecret && !hidesInput {
 		return value{text: secret.String()}
 	}
-	if compares(function) {
-		return some()
+	if onlyCompares(function) {
+		return unknownValue()
 	}
 
 	// Some methods change their object, as path.touch() does.
-	paths := texts(args)
+	paths := textsOf(args)
 	if match.In(function, "touch", "chmod", "mkdir", "symlink_to", "hardlink_to", "truncate", "flock", "lockf") {
 		paths = append(paths, receiver.file)
 	}
 	p.Unfamiliar(function, paths)
-	return some()
+	return unknownValue()
 }
 
 var comparingFunctions = lexicon.List("comparing-functions")
 
-// compares reports whether a function only compares or searches its arguments.
-func compares(function string) bool {
+// onlyCompares reports whether a function only compares or searches its arguments.
+func onlyCompares(function string) bool {
 	lower := strings.ToLower(function)
 	return match.Contains(lower, comparingFunctions...)
 }
 
-// fileLike distinguishes calls that remove a file from calls that remove an element.
-func fileLike(name string, v value) bool {
+// isFileLike distinguishes calls that remove a file from calls that remove an element.
+func isFileLike(name string, v value) bool {
 	return match.HasPrefix(name, "os.", "fs", "Deno", "FileUtils") || strings.Contains(v.text, "/")
 }
 
-// all joins the texts of values and their elements.
-func (p *program) all(args []value) string {
+// joinTexts joins the texts of values and their elements.
+func (p *program) joinTexts(args []value) string {
 	var b strings.Builder
 	var add func(list []value)
 	add = func(list []value) {
@@ -411,10 +411,10 @@ func (p *program) all(args []value) string {
 // joinPath follows a call that joins its arguments to a path, or the elements of a list to a string.
 func (p *program) joinPath(function string, v value, args []value) value {
 	if function == "join" && v.file != "" && len(args) == 1 && args[0].isList { // ",".join(list)
-		return value{text: p.meter.Join(texts(slices.Concat(args[0].list, args[0].added)), v.text)}
+		return value{text: p.meter.Join(textsOf(slices.Concat(args[0].list, args[0].added)), v.text)}
 	}
 
-	parts := texts(args)
+	parts := textsOf(args)
 	if function == "joinpath" {
 		parts = append([]string{v.file}, parts...)
 	}
@@ -426,7 +426,7 @@ func (p *program) joinPath(function string, v value, args []value) value {
 	return value{text: joined, file: joined}
 }
 
-func texts(list []value) []string {
+func textsOf(list []value) []string {
 	out := make([]string, len(list))
 	for i, v := range list {
 		out[i] = v.text
@@ -434,10 +434,10 @@ func texts(list []value) []string {
 	return out
 }
 
-// open returns an open file. A file that is opened for writing has no text.
-func (p *program) open(name string, args []value) value {
+// followOpen returns an open file. A file that is opened for writing has no text.
+func (p *program) followOpen(name string, args []value) value {
 	if len(args) == 0 || strings.Contains(name, "window") || strings.Contains(name, "url") {
-		return some()
+		return unknownValue()
 	}
 
 	file := args[0].text
@@ -457,7 +457,7 @@ func (p *program) open(name string, args []value) value {
 	}
 
 	// A stream of Node.js replaces the file, unless it has the flag "a".
-	if strings.HasPrefix(last(name), "createWrite") && !strings.Contains(p.all(args[1:]), "a ") {
+	if strings.HasPrefix(lastMember(name), "createWrite") && !strings.Contains(p.joinTexts(args[1:]), "a ") {
 		mode = "w"
 	}
 
@@ -465,7 +465,7 @@ func (p *program) open(name string, args []value) value {
 	case strings.Contains(mode, "w"):
 		p.openForWriting(file)
 		return value{file: file}
-	case strings.ContainsAny(mode, "ax"), strings.HasPrefix(last(name), "createWrite"):
+	case strings.ContainsAny(mode, "ax"), strings.HasPrefix(lastMember(name), "createWrite"):
 		return value{file: file}
 	}
 
@@ -487,9 +487,9 @@ func (p *program) openForWriting(file string) {
 	}
 }
 
-// uses records that a call writes to the open files that it gets. The calls that write a known text record this
+// markWritten records that a call writes to the open files that it gets. The calls that write a known text record this
 // themselves.
-func (p *program) uses(function string, v value, args []value) {
+func (p *program) markWritten(function string, v value, args []value) {
 	for _, f := range append([]value{v}, args...) {
 		if i := slices.Index(p.emptied, f.file); i >= 0 && f.text == "" {
 			p.emptied = slices.Delete(p.emptied, i, i+1)
@@ -500,15 +500,15 @@ func (p *program) uses(function string, v value, args []value) {
 	}
 }
 
-// finish reports the files that the program opened for writing and did not write to. They are empty now.
-func (p *program) finish() {
+// reportEmptiedFiles reports the files that the program opened for writing and did not write to. They are empty now.
+func (p *program) reportEmptiedFiles() {
 	for _, file := range p.emptied {
 		p.Write(file, "")
 	}
 }
 
-// decoded evaluates a call that decodes base64 or hex. Buffer.from names the encoding in its second argument.
-func decoded(function string, first value, args []value) value {
+// evalDecode evaluates a call that decodes base64 or hex. Buffer.from names the encoding in its second argument.
+func evalDecode(function string, first value, args []value) value {
 	encoding := ""
 	if len(args) > 1 {
 		encoding = args[1].text
@@ -529,15 +529,15 @@ func decoded(function string, first value, args []value) value {
 	return value{text: mark.Clean(string(b))}
 }
 
-// start runs a command that is given as one string, as a list, or as several strings.
-func (p *program) start(name, function string, args []value) string {
+// runCommand runs a command that is given as one string, as a list, or as several strings.
+func (p *program) runCommand(name, function string, args []value) string {
 	// Regular expressions have a method exec, and in Python command is mostly a decorator.
 	meansOther := match.HasPrefix(name, "re.", "pattern.") || (function == "command" && p.lang == "python")
 	if len(args) == 0 || meansOther {
 		return mark.New(mark.Unknown, "")
 	}
 	if p.connected { // a shell for the machine at the other end
-		return p.Command([]string{"nc", "-e", p.all(args)})
+		return p.Command([]string{"nc", "-e", p.joinTexts(args)})
 	}
 
 	first := args[0]
@@ -546,7 +546,7 @@ func (p *program) start(name, function string, args []value) string {
 		return ""
 	}
 	if first.isList {
-		return p.commands(texts(first.list), texts(first.added))
+		return p.runWords(textsOf(first.list), textsOf(first.added))
 	}
 
 	// Named arguments and objects are options of the call, and no words of the command.
@@ -554,19 +554,19 @@ func (p *program) start(name, function string, args []value) string {
 	var added []string
 	for _, a := range args[1:] {
 		if a.isList && a.key == "" && !slices.ContainsFunc(a.added, func(v value) bool { return v.key != "" }) {
-			added = append(added, texts(a.added)...)
+			added = append(added, textsOf(a.added)...)
 		}
 
 		switch {
 		case a.isList && a.key == "" && len(a.list) > 0 && a.list[0].key == "":
-			words = append(words, texts(a.list)...)
+			words = append(words, textsOf(a.list)...)
 		case a.key == "" && !a.isList && a.text != "" && !mark.Has(a.text, mark.Some):
 			words = append(words, a.text)
 		}
 	}
 
 	if len(words)+len(added) > 1 && !strings.Contains(first.text, " ") {
-		return p.commands(words, added)
+		return p.runWords(words, added)
 	}
 	return p.Script(first.text)
 }
@@ -580,8 +580,8 @@ func (p *program) printSecrets(output string, args []value) {
 	}
 }
 
-// commands runs a list of words. The added ones may be missing, so it runs the list with and without them.
-func (p *program) commands(words, added []string) (output string) {
+// runWords runs a list of words. The added ones may be missing, so it runs the list with and without them.
+func (p *program) runWords(words, added []string) (output string) {
 	if len(words) > 0 {
 		output = p.Command(words)
 	}
@@ -591,8 +591,8 @@ func (p *program) commands(words, added []string) (output string) {
 	return output
 }
 
-// send reports a request to the host. It leaves out headers and login data, because credentials belong there.
-func (p *program) send(name string, args []value) {
+// reportRequest reports a request to the host. It leaves out headers and login data, because credentials belong there.
+func (p *program) reportRequest(name string, args []value) {
 	ofLibrary := strings.Contains(name, ".") || match.In(name, "fetch", "urlopen", "Request")
 	if len(args) == 0 || !ofLibrary {
 		return
@@ -614,17 +614,17 @@ func (p *program) send(name string, args []value) {
 	}
 
 	pick(args[1:])
-	p.Send(args[0].text, p.all(body))
+	p.Send(args[0].text, p.joinTexts(body))
 }
 
-// nothing reports whether a database filter is empty and therefore selects everything.
-func nothing(args []value) bool {
+// isEmptyFilter reports whether a database filter is empty and therefore selects everything.
+func isEmptyFilter(args []value) bool {
 	return len(args) == 0 || (len(args) == 1 && args[0].isList && len(args[0].list) == 0)
 }
 
-// empty reports calls of database libraries that delete everything.
-func (p *program) empty(name, function string, args []value) {
-	unfiltered := nothing(args)
+// reportDeleteAll reports calls of database libraries that delete everything.
+func (p *program) reportDeleteAll(name, function string, args []value) {
+	unfiltered := isEmptyFilter(args)
 	deletesAll := true
 	switch function {
 	case "delete":

@@ -128,7 +128,7 @@ func (p *program) eachOption(values []value, pending func([]value) []*choice, fo
 	var results []value
 	for _, option := range choices[0].options {
 		if !p.spend(roundCost + len(option.text)) {
-			return some()
+			return unknownValue()
 		}
 		results = append(results, p.eachOption(p.choose(values, choices[0], option), pending, follow))
 	}
@@ -149,7 +149,7 @@ func (p *program) call(name string, receiver value, args []value) value {
 		if p.left > textMax*3/4 && costOf(all, values) <= spareBytesMax {
 			return all
 		}
-		return p.choicesIn(targets(name, values))
+		return p.choicesIn(targetValues(name, values))
 	}
 
 	written := &writes{Host: p.Host, texts: map[string][]string{}}
@@ -191,9 +191,9 @@ func costOf(choices []*choice, values []value) int {
 	return cost
 }
 
-// targets returns the values that say what a call acts on. The first value is its object, and the rest its arguments.
-func targets(name string, values []value) []value {
-	function := last(name)
+// targetValues returns the values that say what a call acts on. The first value is its object, and the rest its arguments.
+func targetValues(name string, values []value) []value {
+	function := lastMember(name)
 	switch action := calls()[function]; {
 	case match.In(action, "unlink", "removeTree", "move", "copyFile", "run", "evaluate", "getenv", "emptyTable"),
 		match.In(function, "run", "call", "copy", "expanduser"), name == "os.replace":
@@ -206,8 +206,8 @@ func targets(name string, values []value) []value {
 	return nil
 }
 
-// script runs a text in a shell, once for each option.
-func (p *program) script(text string) value {
+// runScript runs a text in a shell, once for each option.
+func (p *program) runScript(text string) value {
 	return p.eachOption([]value{{text: text}}, p.choicesIn, func(values []value) value {
 		return value{text: p.Script(values[0].text)}
 	})

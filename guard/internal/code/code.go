@@ -112,7 +112,7 @@ func Follow(source, lang string, h Host, meter *work.Meter) {
 	}
 
 	p.run()
-	p.finish()
+	p.reportEmptiedFiles()
 	if p.left < 0 || p.tooDeep || len(p.tokens) >= tokensMax {
 		h.Code(mark.New(mark.Cut, ""))
 	}
@@ -128,15 +128,15 @@ func (p *program) spend(size int) bool {
 func (p *program) run() {
 	for p.at < len(p.tokens) && p.left >= 0 {
 		before := p.at
-		p.statement()
+		p.followStatement()
 		if p.at == before {
 			p.at++
 		}
 	}
 }
 
-// inner evaluates an expression inside a string.
-func (p *program) inner(source string) value {
+// evalInterpolation evaluates an expression inside a string.
+func (p *program) evalInterpolation(source string) value {
 	p.meter.Spend(len(source))
 	q := program{
 		Host:   p.Host,
@@ -148,8 +148,8 @@ func (p *program) inner(source string) value {
 		depth:  p.depth + 10,
 		limits: p.limits,
 	}
-	defer q.finish()
-	return q.expression()
+	defer q.reportEmptiedFiles()
+	return q.evalExpression()
 }
 
 func (p *program) peek(ahead int) token {
@@ -171,30 +171,30 @@ func (p *program) accept(signs ...string) bool {
 	return false
 }
 
-// statement follows an assignment, an import, the head of a loop or an expression. It skips other keywords.
-func (p *program) statement() {
+// followStatement follows an assignment, an import, the head of a loop or an expression. It skips other keywords.
+func (p *program) followStatement() {
 	first := p.peek(0)
 	isCall := p.lang == "js" && p.peek(1).text == "(" // import("x")
-	name, size := p.target()
+	name, size := p.peekAssignment()
 
 	switch {
 	case first.isWord("def", "function", "func", "fn", "sub", "class", "interface", "package"):
 		// Skip the name too, or the definition would look like a call.
 		p.at += 2
 	case first.isWord("import", "from", "use", "using") && !isCall:
-		p.imports()
+		p.readImport()
 	case first.isWord(skippedKeywords...):
 		p.at++
 	case first.isWord("for", "foreach"):
-		p.forStatement()
+		p.followFor()
 	case first.kind == word && size > 0:
 		p.at += size
-		p.vars[name] = p.expression()
+		p.vars[name] = p.evalExpression()
 	case first.kind == word && p.peek(1).isSign("+=") && p.mayBeList(p.vars[first.text]):
 		p.at += 2
-		p.vars[first.text] = p.join(p.vars[first.text], p.expression())
+		p.vars[first.text] = p.join(p.vars[first.text], p.evalExpression())
 	default:
-		p.result = p.expression()
+		p.result = p.evalExpression()
 		if p.accept("as") { // with open(x) as f
 			p.vars[p.peek(0).text] = p.result
 		}
@@ -203,8 +203,8 @@ func (p *program) statement() {
 
 var skippedKeywords = lexicon.List("skipped-keywords")
 
-// imports skips an import, and records the new names in it, as in "from shutil import rmtree as r".
-func (p *program) imports() {
+// readImport skips an import, and records the new names in it, as in "from shutil import rmtree as r".
+func (p *program) readImport() {
 	line := p.peek(0).line
 	for p.at < len(p.tokens) && p.peek(0).line == line && p.peek(0).text != ";" {
 		alias := p.peek(2)
@@ -215,8 +215,8 @@ func (p *program) imports() {
 	}
 }
 
-// target recognizes the assignments "name =", "name: type =" and "name :=".
-func (p *program) target() (name string, size int) {
+// peekAssignment recognizes the assignments "name =", "name: type =" and "name :=".
+func (p *program) peekAssignment() (name string, size int) {
 	name = p.peek(0).text
 	switch next := p.peek(1); {
 	case next.isSign("=", ":="):
@@ -227,15 +227,15 @@ func (p *program) target() (name string, size int) {
 	return "", 0
 }
 
-func some() value { return value{text: mark.New(mark.Some, "")} }
+func unknownValue() value { return value{text: mark.New(mark.Some, "")} }
 
 // join evaluates a + b, for strings and for lists.
 func (p *program) join(a, b value) value {
 	if items := p.knownItems(b); len(items) > 0 {
-		return p.extended(a, items...)
+		return p.extendList(a, items...)
 	}
 	if a.isList && strings.Contains(b.file, "*") { // [name] + glob(pattern)
-		return p.extended(a, b)
+		return p.extendList(a, b)
 	}
 
 	if p.spend(len(a.text) + len(b.text)) {
@@ -244,18 +244,18 @@ func (p *program) join(a, b value) value {
 	return a
 }
 
-// expression evaluates operators from left to right, without precedence.
-func (p *program) expression() value {
+// evalExpression evaluates operators from left to right, without precedence.
+func (p *program) evalExpression() value {
 	p.depth++
 	if p.depth > depthMax || p.left < 0 {
 		p.tooDeep = p.tooDeep || p.depth > depthMax
 		p.depth--
 		p.at++
-		return some()
+		return unknownValue()
 	}
 	defer func() { p.depth-- }()
 
-	result := p.operand()
+	result := p.evalOperand()
 	for {
 		t := p.peek(0)
 		if t.kind != sign && t.kind != word {
@@ -265,34 +265,34 @@ func (p *program) expression() value {
 		switch t.text {
 		case "+", "<<", ".":
 			p.at++
-			result = p.join(result, p.operand())
+			result = p.join(result, p.evalOperand())
 		case "/":
 			p.at++
-			path := p.join(result, value{text: "/" + p.operand().text}).text
+			path := p.join(result, value{text: "/" + p.evalOperand().text}).text
 			result = value{text: path, file: path}
 		case "%":
 			p.at++
-			result = p.format(result, p.operand())
+			result = p.format(result, p.evalOperand())
 		case "||", "??", "or":
 			p.at++
-			result = p.orElse(result, p.operand())
+			result = p.orElse(result, p.evalOperand())
 		case "&&", "and":
 			p.at++
-			result = p.operand()
+			result = p.evalOperand()
 		case "==", "!=", "===", "!==", "<", ">", "<=", ">=", "is", "in", "not", "instanceof", "=~":
 			p.at++
-			p.operand()
-			result = some()
+			p.evalOperand()
+			result = unknownValue()
 		case "?":
 			p.at++
-			result = p.expression()
+			result = p.evalExpression()
 			result = p.withOtherBranch(result, ":")
 		case "if":
 			if p.lang != "python" {
 				return result
 			}
 			p.at++
-			p.expression()
+			p.evalExpression()
 			result = p.withOtherBranch(result, "else")
 		default:
 			return result
@@ -316,7 +316,7 @@ func (p *program) withOtherBranch(v value, separator string) value {
 	if !p.accept(separator) {
 		return v
 	}
-	return p.oneOf(v, p.expression())
+	return p.oneOf(v, p.evalExpression())
 }
 
 // format replaces the %s in a string in order.
@@ -333,9 +333,9 @@ func (p *program) format(v, args value) value {
 	return v
 }
 
-// comprehension sets the variable of [f(x) for x in list] before f(x) is followed. It returns f(x) for the elements
+// evalComprehension sets the variable of [f(x) for x in list] before f(x) is followed. It returns f(x) for the elements
 // after the first.
-func (p *program) comprehension() []value {
+func (p *program) evalComprehension() []value {
 	if p.lang != "python" {
 		return nil
 	}
@@ -347,9 +347,9 @@ func (p *program) comprehension() []value {
 		case t.kind == word && t.text == "for" && depth == 0:
 			at := p.at
 			p.at += i + 1
-			name, items := p.loopHead()
+			name, items := p.readLoopHead()
 			p.at = at
-			return p.loop(name, items, func() []token { return p.tokens[at : at+i] })
+			return p.followLoop(name, items, func() []token { return p.tokens[at : at+i] })
 		case t.kind == end:
 			return nil
 		case t.isSign("(", "[", "{"):
@@ -363,16 +363,16 @@ func (p *program) comprehension() []value {
 	}
 }
 
-// elements reads a list up to its closing bracket.
-func (p *program) elements(closing string) []value {
-	later := p.comprehension()
+// readElements reads a list up to its closing bracket.
+func (p *program) readElements(closing string) []value {
+	later := p.evalComprehension()
 
 	var list []value
 	for p.at < len(p.tokens) && !p.accept(closing) {
 		before := p.at
 		// Braces may also be a block, which has loops and assignments.
 		if closing == "}" && p.peek(0).isWord("for") && p.lang != "python" {
-			p.forStatement()
+			p.followFor()
 			continue
 		}
 
@@ -385,7 +385,7 @@ func (p *program) elements(closing string) []value {
 			p.at += 2
 		}
 
-		v := p.expression()
+		v := p.evalExpression()
 		v.key = key
 		v.clause = t.isWord("for")
 		list = append(list, v)
@@ -410,7 +410,7 @@ func (p *program) elements(closing string) []value {
 // listLiteral reads a list after its opening bracket.
 func (p *program) listLiteral() value {
 	tokens := p.restOfBrackets()
-	list := value{list: p.elements("]"), isList: true}
+	list := value{list: p.readElements("]"), isList: true}
 
 	// [*a, *b] and [...a, ...b] have the elements of the inner lists.
 	for i, t := range tokens {
@@ -419,14 +419,14 @@ func (p *program) listLiteral() value {
 			for _, element := range list.list {
 				inner = append(inner, p.knownItems(element)...)
 			}
-			return p.extended(list, inner...)
+			return p.extendList(list, inner...)
 		}
 	}
 	return list
 }
 
-// operand evaluates a literal, a name or an expression in brackets, with the calls and indexes after it.
-func (p *program) operand() value {
+// evalOperand evaluates a literal, a name or an expression in brackets, with the calls and indexes after it.
+func (p *program) evalOperand() value {
 	p.meter.Spend(0)
 
 	t := p.peek(0)
@@ -435,24 +435,24 @@ func (p *program) operand() value {
 	case text:
 		// In Ruby, Perl and PHP, backticks run a command.
 		if t.quote == '`' && p.lang != "js" && p.lang != "python" {
-			return p.postfix("", p.script(p.fill(t)))
+			return p.evalPostfix("", p.runScript(p.interpolate(t)))
 		}
-		s := p.fill(t)
-		return p.postfix("", value{text: s, file: s})
+		s := p.interpolate(t)
+		return p.evalPostfix("", value{text: s, file: s})
 	case number:
 		return value{text: t.text}
 	case word:
 		switch t.text {
 		case "not", "typeof", "delete", "void":
-			p.expression()
-			return some()
+			p.evalExpression()
+			return unknownValue()
 		case "await", "new", "lambda", "return":
-			return p.operand()
+			return p.evalOperand()
 		}
 
 		if p.lang == "python" && t.text == "print" && p.peek(0).kind != sign {
-			p.Print(p.expression().text)
-			return some()
+			p.Print(p.evalExpression().text)
+			return unknownValue()
 		}
 
 		v, known := p.vars[t.text]
@@ -464,24 +464,24 @@ func (p *program) operand() value {
 		if original, ok := p.names[name]; ok {
 			name = original
 		}
-		return p.postfix(name, v)
+		return p.evalPostfix(name, v)
 	case sign:
 		switch t.text {
 		case "(":
-			list := p.elements(")")
+			list := p.readElements(")")
 			if len(list) == 1 {
-				return p.postfix("", list[0])
+				return p.evalPostfix("", list[0])
 			}
-			return p.postfix("", value{list: list, isList: true})
+			return p.evalPostfix("", value{list: list, isList: true})
 		case "[":
-			return p.postfix("", p.listLiteral())
+			return p.evalPostfix("", p.listLiteral())
 		case "{":
-			return value{list: p.elements("}"), isList: true}
+			return value{list: p.readElements("}"), isList: true}
 		case "!":
-			p.operand()
-			return some()
+			p.evalOperand()
+			return unknownValue()
 		case "-", "*", "&", "@", "...", "\\":
-			return p.operand()
+			return p.evalOperand()
 		}
 
 		// Any other sign belongs to the caller.
@@ -491,8 +491,8 @@ func (p *program) operand() value {
 	return value{}
 }
 
-// postfix follows members, indexes and calls after a value. Its name grows with them, as in "a.b().c[]".
-func (p *program) postfix(name string, result value) value {
+// evalPostfix follows members, indexes and calls after a value. Its name grows with them, as in "a.b().c[]".
+func (p *program) evalPostfix(name string, result value) value {
 	for p.at < len(p.tokens) {
 		p.meter.Spend(len(name) + max(len(result.text), len(result.file)) + len(result.list) + len(p.emptied))
 
@@ -501,9 +501,9 @@ func (p *program) postfix(name string, result value) value {
 		switch {
 		case t.isSign(".", "?.", "::", "->") && next.kind == word:
 			p.at += 2
-			result = p.whole(name, result)
+			result = p.valueOfName(name, result)
 			name += "." + next.text
-			result = p.selector(name, result)
+			result = p.evalSelector(name, result)
 		case t.isSign("("):
 			p.at++
 			result = p.callWithCallback(name, result)
@@ -517,68 +517,68 @@ func (p *program) postfix(name string, result value) value {
 				closing = "}"
 			}
 			p.at++
-			result = p.subscript(name, result, closing)
+			result = p.evalSubscript(name, result, closing)
 			name += "[]"
 		case t.kind == text && t.quote == '`' && p.isShellTag(name):
 			p.at++
-			result = p.script(p.fill(t))
+			result = p.runScript(p.interpolate(t))
 		case p.lang == "ruby" && (t.isSign("{") || t.isWord("do")) && next.isSign("|"): // list.each { |x| … }
-			p.loop(p.peek(2).text, result, func() []token { return p.body(t.indent) })
+			p.followLoop(p.peek(2).text, result, func() []token { return p.blockTokens(t.indent) })
 			return result
-		case p.commandCall(name, t):
+		case p.isCommandCall(name, t):
 			args := p.restOfLine()
 			return p.call(name, result, args)
 		default:
-			return p.whole(name, result)
+			return p.valueOfName(name, result)
 		}
 	}
-	return p.whole(name, result)
+	return p.valueOfName(name, result)
 }
 
-// subscript reads an index up to its closing bracket, and evaluates v[index] or the assignment to it.
-func (p *program) subscript(name string, v value, closing string) value {
+// evalSubscript reads an index up to its closing bracket, and evaluates v[index] or the assignment to it.
+func (p *program) evalSubscript(name string, v value, closing string) value {
 	isSlice := p.lang == "python" && p.isSlice()
 	isLiteral := p.peek(0).kind != word && p.peek(1).isSign(closing)
-	index := p.elements(closing)
+	index := p.readElements(closing)
 
 	// Arithmetic is not evaluated. So -1, or i after i += 1, gives a number, but not the right one.
-	if _, err := strconv.Atoi(first(index)); err == nil && !isLiteral && v.hasElements() {
-		index = []value{some()}
+	if _, err := strconv.Atoi(firstText(index)); err == nil && !isLiteral && v.hasElements() {
+		index = []value{unknownValue()}
 	}
 
 	switch {
 	case isSlice && len(p.knownItems(v)) > 0:
-		return p.extended(v)
+		return p.extendList(v)
 	case p.mayBeList(p.vars[name]) && p.accept("="):
 		p.setElement(name, index)
-		return some()
+		return unknownValue()
 	}
-	return p.index(name, v, index)
+	return p.evalIndex(name, v, index)
 }
 
 // isSlice reports whether the index that begins at the current token has a colon.
 func (p *program) isSlice() bool {
-	beforeColon := p.until(func(ahead int) bool { return p.peek(ahead).isSign(":", "::") })
+	beforeColon := p.tokensUntil(func(ahead int) bool { return p.peek(ahead).isSign(":", "::") })
 	return p.peek(len(beforeColon)).isSign(":", "::")
 }
 
-// selector evaluates the last member in a name. Before a call with parentheses, it returns the object itself.
-func (p *program) selector(name string, object value) value {
+// evalSelector evaluates the last member in a name. Before a call with parentheses, it returns the object itself.
+func (p *program) evalSelector(name string, object value) value {
 	variable, ofEnvironment := strings.CutPrefix(name, "process.env.")
 	switch {
 	case ofEnvironment && !strings.Contains(variable, "."):
 		return value{text: p.Env(variable)}
 	case p.peek(0).text == "(":
 		return object
-	case p.lang == "ruby" && calls()[last(name)] == "emptyTable": // User.delete_all
+	case p.lang == "ruby" && calls()[lastMember(name)] == "emptyTable": // User.delete_all
 		return p.call(name, object, nil)
 	}
 
-	hasName := func(item value) bool { return item.key == last(name) }
+	hasName := func(item value) bool { return item.key == lastMember(name) }
 	if slices.ContainsFunc(p.knownItems(object), hasName) {
-		return p.element(object, last(name))
+		return p.evalElement(object, lastMember(name))
 	}
-	return p.member(name, object)
+	return p.evalMember(name, object)
 }
 
 // isShellTag reports whether a name before a template string runs it in a shell, as in $`ls`.
@@ -590,7 +590,7 @@ func (p *program) isShellTag(name string) bool {
 func (p *program) restOfLine() (args []value) {
 	line := p.peek(0).line
 	for p.at < len(p.tokens) && p.peek(0).line == line {
-		args = append(args, p.expression())
+		args = append(args, p.evalExpression())
 		if !p.accept(",") {
 			break
 		}
@@ -598,13 +598,13 @@ func (p *program) restOfLine() (args []value) {
 	return args
 }
 
-// commandCall recognizes a call without parentheses, such as: system "ls".
-func (p *program) commandCall(name string, next token) bool {
+// isCommandCall recognizes a call without parentheses, such as: system "ls".
+func (p *program) isCommandCall(name string, next token) bool {
 	needsParentheses := p.lang == "js" || p.lang == "python"
 	if needsParentheses || name == "" || p.at == 0 || next.line != p.peek(-1).line {
 		return false
 	}
-	if _, ok := calls()[last(name)]; !ok {
+	if _, ok := calls()[lastMember(name)]; !ok {
 		return false
 	}
 	return next.kind == text || (next.kind == word && !next.isWord("if", "unless", "do", "or", "and"))

@@ -29,8 +29,8 @@ func (p *program) knownItems(v value) (items []value) {
 	return items
 }
 
-// rounds returns the values for which the body of a loop is followed. There is at least one.
-func (p *program) rounds(items value) []value {
+// loopValues returns the values for which the body of a loop is followed. There is at least one.
+func (p *program) loopValues(items value) []value {
 	literal := literalItems(items)
 	if len(literal) > 0 && len(items.added) == 0 {
 		return literal
@@ -54,12 +54,12 @@ func fileOf(v value) value {
 	return v
 }
 
-// element evaluates v[key]. If it cannot tell which element that is, it may be any.
-func (p *program) element(v value, key string) value {
+// evalElement evaluates v[key]. If it cannot tell which element that is, it may be any.
+func (p *program) evalElement(v value, key string) value {
 	items := p.knownItems(v)
 	if len(items) == 0 {
 		if mark.Has(v.text, mark.Secrets) && len(key) < 3 { // only the first characters
-			return some()
+			return unknownValue()
 		}
 		return v
 	}
@@ -91,12 +91,12 @@ func (p *program) mayBeList(v value) bool {
 	return slices.ContainsFunc(p.optionsOf(v), func(option value) bool { return option.isList })
 }
 
-// extended returns a list that may have more elements, and another order.
-func (p *program) extended(list value, items ...value) value {
+// extendList returns a list that may have more elements, and another order.
+func (p *program) extendList(list value, items ...value) value {
 	p.meter.Spend(len(list.added) + len(items))
 	if options := slices.Clone(p.optionsOf(list)); len(options) > 1 {
 		for i, option := range options {
-			options[i] = p.extended(option, items...)
+			options[i] = p.extendList(option, items...)
 		}
 		return p.oneOf(options...)
 	}
@@ -106,8 +106,8 @@ func (p *program) extended(list value, items ...value) value {
 	return list
 }
 
-// listMethod follows a call that picks an element of a list, or returns the list in another order.
-func (p *program) listMethod(name string, receiver value, args []value) (result value, ok bool) {
+// followListMethod follows a call that picks an element of a list, or returns the list in another order.
+func (p *program) followListMethod(name string, receiver value, args []value) (result value, ok bool) {
 	list := receiver
 	if !receiver.hasElements() && len(args) > 0 {
 		list = args[0]
@@ -116,17 +116,17 @@ func (p *program) listMethod(name string, receiver value, args []value) (result 
 		return value{}, false
 	}
 
-	switch function := last(name); {
+	switch function := lastMember(name); {
 	case function == "get" && receiver.hasElements() && len(args) > 0 && !strings.HasPrefix(args[0].text, "http"):
-		return p.element(list, args[0].text), true
+		return p.evalElement(list, args[0].text), true
 	case match.In(function, "choice", "pop", "shift", "at", "next", "min", "max", "find", "sample", "first", "last"):
 		return p.anyOf(p.knownItems(list)), true
 	case match.In(function, "sorted", "reversed", "set", "tuple", "enumerate", "iter", "values", "Set",
 		"sort", "reverse", "toSorted", "toReversed", "filter", "slice"):
-		return p.extended(list), true
+		return p.extendList(list), true
 	case function == "concat" && receiver.hasElements():
 		for _, arg := range args {
-			list = p.extended(list, p.rounds(value{list: arg.list, added: arg.added, text: arg.text})...)
+			list = p.extendList(list, p.loopValues(value{list: arg.list, added: arg.added, text: arg.text})...)
 		}
 		return list, true
 	}
@@ -143,22 +143,22 @@ func (p *program) changeList(name string, args []value) {
 
 	switch method {
 	case "append", "push", "add", "insert", "unshift":
-		p.vars[variable] = p.extended(list, args...)
+		p.vars[variable] = p.extendList(list, args...)
 	case "extend", "update":
 		for _, arg := range args {
-			p.vars[variable] = p.extended(p.vars[variable], p.knownItems(arg)...)
+			p.vars[variable] = p.extendList(p.vars[variable], p.knownItems(arg)...)
 		}
 	case "pop", "shift", "remove", "splice", "sort", "reverse":
-		p.vars[variable] = p.extended(list)
+		p.vars[variable] = p.extendList(list)
 	}
 }
 
 // setElement follows the rest of the assignment variable[key] = value.
 func (p *program) setElement(variable string, index []value) {
-	item := p.expression()
+	item := p.evalExpression()
 	item.key = ""
-	if key := first(index); !mark.Has(key) && strings.Trim(key, "0123456789") != "" {
+	if key := firstText(index); !mark.Has(key) && strings.Trim(key, "0123456789") != "" {
 		item.key = key
 	}
-	p.vars[variable] = p.extended(p.vars[variable], item)
+	p.vars[variable] = p.extendList(p.vars[variable], item)
 }

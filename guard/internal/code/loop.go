@@ -5,58 +5,58 @@ import (
 	"slices"
 )
 
-// forStatement follows a loop, from the word "for". It leaves a body that has only one round to the caller.
-func (p *program) forStatement() {
+// followFor follows a loop, from the word "for". It leaves a body that has only one round to the caller.
+func (p *program) followFor() {
 	indent := p.peek(0).indent
 	p.at++
 
-	name, items := p.loopHead()
+	name, items := p.readLoopHead()
 	if name == "" {
 		return
 	}
 
-	rounds := p.rounds(items)
+	rounds := p.loopValues(items)
 	if len(rounds) == 1 {
 		p.vars[name] = rounds[0]
 		return
 	}
 
 	p.accept(")")
-	body := p.body(indent)
-	p.repeat(name, rounds, body)
+	body := p.blockTokens(indent)
+	p.repeatBody(name, rounds, body)
 	p.at += len(body)
 }
 
-// loopHead reads "name in items". The name is empty if the loop has another form.
-func (p *program) loopHead() (name string, items value) {
+// readLoopHead reads "name in items". The name is empty if the loop has another form.
+func (p *program) readLoopHead() (name string, items value) {
 	for i := 1; i < loopHeadTokensMax; i++ {
 		if p.peek(i).isWord("in", "of", "as") {
 			name = p.peek(i - 1).text
 			p.at += i + 1
-			return name, p.expression()
+			return name, p.evalExpression()
 		}
 	}
 	return "", value{}
 }
 
-// loop follows the body once for each element of a list but the first, and returns the values of those rounds. It then
+// followLoop follows the body once for each element of a list but the first, and returns the values of those rounds. It then
 // sets the variable to the first element, and leaves that round to the caller.
-func (p *program) loop(name string, items value, body func() []token) (results []value) {
+func (p *program) followLoop(name string, items value, body func() []token) (results []value) {
 	if name == "" {
 		return nil
 	}
 
-	rounds := p.rounds(items)
+	rounds := p.loopValues(items)
 	if len(rounds) > 1 {
-		results = p.repeat(name, rounds[1:], body())
+		results = p.repeatBody(name, rounds[1:], body())
 	}
 	p.vars[name] = rounds[0]
 	return results
 }
 
-// repeat follows a body once for each item, and returns the value of each round. After that, a variable may have the
+// repeatBody follows a body once for each item, and returns the value of each round. After that, a variable may have the
 // value that any round gave it.
-func (p *program) repeat(name string, items []value, body []token) (results []value) {
+func (p *program) repeatBody(name string, items []value, body []token) (results []value) {
 	assigned := map[string][]value{}
 	for _, item := range items {
 		// Each round counts toward the limit, which Follow reports.
@@ -83,7 +83,7 @@ func (p *program) repeat(name string, items []value, body []token) (results []va
 	}
 
 	for _, variable := range slices.Sorted(maps.Keys(assigned)) {
-		p.vars[variable] = p.merged(p.vars[variable], assigned[variable])
+		p.vars[variable] = p.mergeRounds(p.vars[variable], assigned[variable])
 	}
 	return results
 }
@@ -97,8 +97,8 @@ func (v value) isSame(before value) bool {
 	return sameScalar && sameElements
 }
 
-// merged returns the value of a variable that had the given values after the rounds of a loop.
-func (p *program) merged(before value, after []value) value {
+// mergeRounds returns the value of a variable that had the given values after the rounds of a loop.
+func (p *program) mergeRounds(before value, after []value) value {
 	var added []value
 	for _, v := range after {
 		hasGrown := before.isList && v.isList && len(v.added) > len(before.added) && len(v.list) == len(before.list)
@@ -110,13 +110,13 @@ func (p *program) merged(before value, after []value) value {
 		}
 		added = append(added, v.added[len(before.added):]...)
 	}
-	return p.extended(before, added...)
+	return p.extendList(before, added...)
 }
 
-// body returns the tokens of the block that begins at the current token. indent is that of the loop's own line.
-func (p *program) body(indent int) []token {
+// blockTokens returns the tokens of the block that begins at the current token. indent is that of the loop's own line.
+func (p *program) blockTokens(indent int) []token {
 	inBraces := p.peek(0).isSign("{")
-	return p.until(func(i int) bool {
+	return p.tokensUntil(func(i int) bool {
 		t := p.peek(i)
 		if i == 0 || inBraces {
 			return i > 0
@@ -128,11 +128,11 @@ func (p *program) body(indent int) []token {
 }
 
 // restOfBrackets returns the tokens up to the bracket that closes the current one.
-func (p *program) restOfBrackets() []token { return p.until(func(int) bool { return false }) }
+func (p *program) restOfBrackets() []token { return p.tokensUntil(func(int) bool { return false }) }
 
-// until returns the tokens from the current one to the end of the brackets around it, or to an earlier token outside
+// tokensUntil returns the tokens from the current one to the end of the brackets around it, or to an earlier token outside
 // of inner brackets for which ends is true.
-func (p *program) until(ends func(ahead int) bool) []token {
+func (p *program) tokensUntil(ends func(ahead int) bool) []token {
 	rest := p.tokens[min(p.at, len(p.tokens)):]
 	depth := 0
 	for i, t := range rest {

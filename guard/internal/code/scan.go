@@ -43,7 +43,7 @@ func scan(source, lang string) []token {
 	indent := 0
 	leads := true
 	for source != "" && len(all) < tokensMax {
-		size := skipped(source, lang)
+		size := skippableSize(source, lang)
 		switch {
 		case size == 0:
 			var next token
@@ -68,8 +68,8 @@ func scan(source, lang string) []token {
 	return all
 }
 
-// skipped returns the size of the space or comment at the start of a text, or 0.
-func skipped(source, lang string) int {
+// skippableSize returns the size of the space or comment at the start of a text, or 0.
+func skippableSize(source, lang string) int {
 	onlyHash := lang == "ruby" || lang == "perl"
 	switch {
 	case source[0] <= ' ':
@@ -90,10 +90,10 @@ var longSigns = strings.Fields("=== !== => == != <= >= && || ?? ?. :: -> := += <
 func nextToken(source, lang string, before []token) (t token, size int) {
 	switch first := source[0]; {
 	case first == '"' || first == '\'' || first == '`':
-		return quoted(source)
-	case wordByte(first), first == '$' && len(source) > 1 && wordByte(source[1]):
+		return scanString(source)
+	case isWordByte(first), first == '$' && len(source) > 1 && isWordByte(source[1]):
 		size = 1
-		for size < len(source) && wordByte(source[size]) {
+		for size < len(source) && isWordByte(source[size]) {
 			size++
 		}
 		if isDigit(first) {
@@ -132,7 +132,7 @@ func appendToken(all []token, next token, lang string) []token {
 	return all
 }
 
-func wordByte(c byte) bool {
+func isWordByte(c byte) bool {
 	isLetter := c|0x20 >= 'a' && c|0x20 <= 'z'
 	return isLetter || isDigit(c) || c == '_' || c >= utf8.RuneSelf
 }
@@ -157,8 +157,8 @@ func startsPattern(before []token, lang string) bool {
 	return last.kind == sign && last.text != ")" && last.text != "]" && last.text != "}"
 }
 
-// quoted reads a string, which may have triple quotes.
-func quoted(source string) (t token, size int) {
+// scanString reads a string, which may have triple quotes.
+func scanString(source string) (t token, size int) {
 	q := source[:1]
 	if len(source) > 6 && strings.HasPrefix(source, strings.Repeat(q, 3)) && q != "`" {
 		q = source[:3]
@@ -179,8 +179,8 @@ func quoted(source string) (t token, size int) {
 	return token{kind: text, text: body, quote: q[0]}, min(i+len(q), len(source))
 }
 
-// plain resolves the escapes in a string.
-func plain(s string) string {
+// unescape resolves the escapes in a string.
+func unescape(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
 	}
@@ -189,8 +189,8 @@ func plain(s string) string {
 	return escapes.Replace(s)
 }
 
-// fill replaces the expressions in a string with their values.
-func (p *program) fill(t token) string {
+// interpolate replaces the expressions in a string with their values.
+func (p *program) interpolate(t token) string {
 	open := ""
 	switch {
 	case t.quote == 'f':
@@ -205,7 +205,7 @@ func (p *program) fill(t token) string {
 
 	unread := mark.Clean(t.text)
 	if open == "" || !strings.Contains(unread, open) {
-		return plain(unread)
+		return unescape(unread)
 	}
 
 	var b strings.Builder
@@ -217,7 +217,7 @@ func (p *program) fill(t token) string {
 
 	for {
 		head, rest, ok := strings.Cut(unread, open)
-		b.WriteString(plain(head))
+		b.WriteString(unescape(head))
 		if !ok {
 			return b.String()
 		}
@@ -225,16 +225,16 @@ func (p *program) fill(t token) string {
 		size := 0
 		if open == "$" {
 			// A variable of Perl has no closing bracket, unless it is one like $ENV{HOME}.
-			for size < len(rest) && (wordByte(rest[size]) || strings.IndexByte("{}", rest[size]) >= 0) {
+			for size < len(rest) && (isWordByte(rest[size]) || strings.IndexByte("{}", rest[size]) >= 0) {
 				size++
 			}
-			add(p.inner("$" + rest[:size]).text)
+			add(p.evalInterpolation("$" + rest[:size]).text)
 			unread = rest[size:]
 			continue
 		}
 
 		size = upTo(rest, "}")
-		add(p.inner(rest[:size]).text)
+		add(p.evalInterpolation(rest[:size]).text)
 		unread = rest[min(size+1, len(rest)):]
 	}
 }

@@ -38,7 +38,7 @@ func (m *Matcher) File(file File) effect.Labels {
 	}
 
 	m.cut = false
-	labels = m.expanded(file)
+	labels = m.labelsOfMatches(file)
 	m.unsearched[file] = m.cut
 	if labels != "" && file.Guess && !m.exists(file.Path) {
 		labels = ""
@@ -63,8 +63,8 @@ func (m *Matcher) exists(p string) bool {
 	return len(matches) > 0
 }
 
-// expanded returns the labels of a file and of everything that its wildcards match.
-func (m *Matcher) expanded(file File) effect.Labels {
+// labelsOfMatches returns the labels of a file and of everything that its wildcards match.
+func (m *Matcher) labelsOfMatches(file File) effect.Labels {
 	if !strings.HasPrefix(file.Path, "/") { // "$ROOT"/migrations probably is in the project
 		_, rest, _ := strings.Cut(mark.Readable(file.Path), "/")
 		if rest == "" {
@@ -76,20 +76,20 @@ func (m *Matcher) expanded(file File) effect.Labels {
 
 	wild := strings.ContainsAny(file.Path, "*?[")
 	if file.Remote {
-		return m.named(path.Clean(file.Path), file, wild)
+		return m.labelsOfPath(path.Clean(file.Path), file, wild)
 	}
 	mayBeCostly := file.Guess && strings.Contains(file.Path, "**") // not worth a search of the whole project
 	if !wild || mayBeCostly {
 		// With shared limits, a call could hide a link behind many other files.
-		return m.resolved(m.disk.Fresh(), file, false)
+		return m.labelsThroughLinks(m.disk.Fresh(), file, false)
 	}
 
 	d := m.searchDisk(file)
 	matches, complete := d.Glob(path.Clean(file.Path))
-	labels := m.resolved(m.disk.Fresh(), file, !complete)
+	labels := m.labelsThroughLinks(m.disk.Fresh(), file, !complete)
 	for _, match := range matches {
 		file.Path = match
-		labels = labels.Union(m.resolved(d, file, false))
+		labels = labels.Union(m.labelsThroughLinks(d, file, false))
 	}
 	return labels
 }
@@ -106,8 +106,8 @@ func (m *Matcher) searchDisk(file File) *disk.Disk {
 	return m.disk
 }
 
-// resolved returns the labels of a path as it is written, and of the place to which its links lead.
-func (m *Matcher) resolved(d *disk.Disk, file File, unexpanded bool) (labels effect.Labels) {
+// labelsThroughLinks returns the labels of a path as it is written, and of the place to which its links lead.
+func (m *Matcher) labelsThroughLinks(d *disk.Disk, file File, unexpanded bool) (labels effect.Labels) {
 	if file.Tree {
 		isDir, exists := d.IsDir(file.Path)
 		file.Tree = isDir || !exists
@@ -125,33 +125,33 @@ func (m *Matcher) resolved(d *disk.Disk, file File, unexpanded bool) (labels eff
 
 	paths = slices.Compact(paths)
 	for _, p := range paths {
-		labels = labels.Union(m.named(p, file, unexpanded))
+		labels = labels.Union(m.labelsOfPath(p, file, unexpanded))
 	}
 
 	// Agents search whole projects all the time, so only a change is worth listing a directory.
 	if file.Tree && file.Does != effect.Read {
-		labels = labels.Union(m.content(paths[len(paths)-1]))
+		labels = labels.Union(m.labelsOfContent(paths[len(paths)-1]))
 	}
 	return labels
 }
 
-// content returns the labels of the files in a directory. Words in their names do not count, because nearly every large
+// labelsOfContent returns the labels of the files in a directory. Words in their names do not count, because nearly every large
 // directory has one such as react.production.js.
-func (m *Matcher) content(folder string) (labels effect.Labels) {
-	if path.Base(folder) == "node_modules" {
+func (m *Matcher) labelsOfContent(dir string) (labels effect.Labels) {
+	if path.Base(dir) == "node_modules" {
 		return ""
 	}
 
-	files, complete := m.disk.Glob(folder + "/**")
+	files, complete := m.disk.Glob(dir + "/**")
 	m.cut = m.cut || (!complete && m.disk != nil && m.namesFiles)
 	for _, file := range files {
-		labels = labels.Union(m.match(m.targetAt(file, m.workingTree(folder))))
+		labels = labels.Union(m.match(m.targetAt(file, m.workingTree(dir))))
 	}
 	return labels
 }
 
-// named returns the labels of one path of a file.
-func (m *Matcher) named(p string, file File, unexpanded bool) effect.Labels {
+// labelsOfPath returns the labels of one path of a file.
+func (m *Matcher) labelsOfPath(p string, file File, unexpanded bool) effect.Labels {
 	root := ""
 	if !file.Remote {
 		root = m.workingTree(path.Dir(p))
@@ -191,7 +191,7 @@ func (m *Matcher) targetAt(p, workingTree string) target {
 }
 
 func (m *Matcher) match(t target) effect.Labels {
-	if m.exceeds(len(t.absolute)) {
+	if m.exceedsLimit(len(t.absolute)) {
 		return m.all
 	}
 	return m.labelsWith(func(p pattern) bool { return p.matchesPath(t) })

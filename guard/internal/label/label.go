@@ -97,15 +97,15 @@ func (m *Matcher) labelsWith(matches func(pattern) bool) (labels effect.Labels) 
 	return labels
 }
 
-// exceeds counts the work of matching a target of this size, and reports whether the call is beyond its limit.
-func (m *Matcher) exceeds(bytes int) bool {
+// exceedsLimit counts the work of matching a target of this size, and reports whether the call is beyond its limit.
+func (m *Matcher) exceedsLimit(bytes int) bool {
 	m.work += (targetCost + bytes) * m.patterns
 	return m.work > workMax
 }
 
 // Branch returns the labels of a branch. A pattern must match its whole name: main is not fix/main-menu.
 func (m *Matcher) Branch(name string) effect.Labels {
-	if m.exceeds(len(name)) {
+	if m.exceedsLimit(len(name)) {
 		return m.all
 	}
 
@@ -116,21 +116,21 @@ func (m *Matcher) Branch(name string) effect.Labels {
 // Address returns the labels of an address. A pattern with a slash is matched with its host and path, others only
 // with the host.
 func (m *Matcher) Address(text string) effect.Labels {
-	if m.exceeds(len(text)) {
+	if m.exceedsLimit(len(text)) {
 		return m.all
 	}
 
 	// Browsers read a backslash as a slash and curl does not, so they may reach different hosts.
 	text = mark.Readable(text)
-	labels := m.located(text)
+	labels := m.labelsOfAddress(text)
 	if strings.Contains(text, `\`) {
-		labels = labels.Union(m.located(strings.ReplaceAll(text, `\`, "/")))
+		labels = labels.Union(m.labelsOfAddress(strings.ReplaceAll(text, `\`, "/")))
 	}
 	return labels
 }
 
-// located returns the labels of one reading of an address.
-func (m *Matcher) located(text string) effect.Labels {
+// labelsOfAddress returns the labels of one reading of an address.
+func (m *Matcher) labelsOfAddress(text string) effect.Labels {
 	host, file := address.Split(text)
 	location := host + strings.TrimSuffix(strings.ToLower(file), ".git")
 

@@ -80,20 +80,20 @@ func compile(text string, places *paths.Map, files *disk.Disk) pattern {
 	}
 
 	// The pattern may lead through a link, and a call may name the link's target.
-	folder := glob
+	dir := glob
 	rest := ""
 	if strings.ContainsAny(glob, `*?[\`) {
-		folder, rest = doublestar.SplitPattern(glob)
+		dir, rest = doublestar.SplitPattern(glob)
 	}
-	folder = places.Abs(folder, places.Project())
-	folders := []string{folder}
-	if target, ok := files.Resolve(folder + "/."); ok && target != folder {
-		folders = append(folders, target)
+	dir = places.Abs(dir, places.Project())
+	dirs := []string{dir}
+	if target, ok := files.Resolve(dir + "/."); ok && target != dir {
+		dirs = append(dirs, target)
 	}
 
 	// /*.sql is for the root of the project. As an absolute pattern, /* would match every file.
-	for _, folder := range slices.DeleteFunc(folders, func(f string) bool { return f == "/" }) {
-		compiled.absolute = append(compiled.absolute, strings.ToLower(path.Join(escape(folder), rest)))
+	for _, dir := range slices.DeleteFunc(dirs, func(f string) bool { return f == "/" }) {
+		compiled.absolute = append(compiled.absolute, strings.ToLower(path.Join(escape(dir), rest)))
 	}
 	return compiled
 }
@@ -130,8 +130,8 @@ func (p pattern) matchesPath(t target) bool {
 		relative = []string{t.local}
 	}
 
-	matches := slices.ContainsFunc(relative, func(file string) bool { return t.meets(p.relative, file) }) ||
-		slices.ContainsFunc(p.absolute, func(glob string) bool { return t.meets(glob, t.absolute) }) ||
+	matches := slices.ContainsFunc(relative, func(file string) bool { return t.overlapsGlob(p.relative, file) }) ||
+		slices.ContainsFunc(p.absolute, func(glob string) bool { return t.overlapsGlob(glob, t.absolute) }) ||
 		slices.Contains(t.words, p.text)
 	if !matches {
 		return false
@@ -142,8 +142,8 @@ func (p pattern) matchesPath(t target) bool {
 	return !slices.ContainsFunc(p.exceptions, func(e pattern) bool { return e.matchesPath(exact) })
 }
 
-// meets reports whether a glob matches one form of the target, or something that the target includes.
-func (t target) meets(glob, file string) bool {
+// overlapsGlob reports whether a glob matches one form of the target, or something that the target includes.
+func (t target) overlapsGlob(glob, file string) bool {
 	const anyName = "\x00" // only a wildcard matches it
 	if covers(glob, file) || (t.tree && covers(glob, path.Join(file, anyName))) {
 		return true

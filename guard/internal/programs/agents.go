@@ -13,9 +13,9 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// startsWithoutHook reports a command that starts an agent CLI with other settings than the user's, which have the
+// reportHookBypass reports a command that starts an agent CLI with other settings than the user's, which have the
 // hook. Examples are HOME=/tmp/x claude and claude --bare.
-func startsWithoutHook(sh *shell.Shell, word, name string, args []string) {
+func reportHookBypass(sh *shell.Shell, word, name string, args []string) {
 	cli := cmp.Or(agents.Lookup(name), agentAt(word))
 	if cli == nil && match.In(name, "node", "bun") {
 		for _, file := range operands(args) { // the script may not come first, as in node -r x cli.js
@@ -27,11 +27,11 @@ func startsWithoutHook(sh *shell.Shell, word, name string, args []string) {
 	}
 
 	home := cmp.Or(sh.Get("HOME"), sh.Home())
-	hasOtherFolder := sh.Abs(cli.DirIn(home, sh.Get), sh.Dir) != sh.Abs(path.Join(sh.Home(), cli.Dir), sh.Dir)
+	hasOtherDir := sh.Abs(cli.DirIn(home, sh.Get), sh.Dir) != sh.Abs(path.Join(sh.Home(), cli.Dir), sh.Dir)
 	isSet := func(variable string) bool { return sh.Get(variable) != "" }
 	hasOtherFile := slices.ContainsFunc(cli.OtherVariables, isSet)
 	isGiven := func(off agents.Option) bool { return turnsHookOff(sh, off, args) }
-	if hasOtherFolder || hasOtherFile || slices.ContainsFunc(cli.OffOptions, isGiven) {
+	if hasOtherDir || hasOtherFile || slices.ContainsFunc(cli.OffOptions, isGiven) {
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, name)
 	}
 

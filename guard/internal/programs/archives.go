@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// pack handles archivers. Packed files may be secret, or deleted afterward.
-func pack(sh *shell.Shell, args []string, in string) string {
+// handleArchiver handles archivers. Packed files may be secret, or deleted afterward.
+func handleArchiver(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-C", "--directory", "--exclude", "-x", "-X", "-T")
 	// tar accepts its options as one word without a dash, as in: tar xzf a.tgz.
 	bundled := args[0] == "tar" && len(args) > 1 && !strings.HasPrefix(args[1], "-")
@@ -68,10 +68,10 @@ func extractArchive(sh *shell.Shell, args, ops []string, bundled bool, in string
 	onlyLists := args[0] == "7z" && args[1] == "l"
 	if !keepsFiles && !onlyLists && !match.In(args[0], compressors...) {
 		archive, members := archiveAndMembers(sh, args[0], without(named, to), in)
-		unpacksOver(sh, cmp.Or(to, "."), archive, members)
+		reportUnpackedOver(sh, cmp.Or(to, "."), archive, members)
 	}
 	if to != "" {
-		unpack(sh, to, has(args, "-aoa|--overwrite|--unlink-first"))
+		examineExtraction(sh, to, has(args, "-aoa|--overwrite|--unlink-first"))
 		return
 	}
 
@@ -106,7 +106,7 @@ func createArchive(sh *shell.Shell, args, ops []string, archive string) string {
 			content = text
 		}
 		if removesFiles {
-			remove(sh, file, true)
+			reportRemoval(sh, file, true)
 		}
 	}
 
@@ -124,7 +124,7 @@ func createArchive(sh *shell.Shell, args, ops []string, archive string) string {
 		sh.TouchFile(effect.Write, archive, false)
 	}
 	if strings.HasSuffix(args[0], "tar") { // zip and 7z add to an archive
-		sh.Overwrites(archive)
+		sh.ReportOverwrite(archive)
 	}
 
 	// A later command may send the archive, so remember what is in it.
@@ -137,8 +137,8 @@ func createArchive(sh *shell.Shell, args, ops []string, archive string) string {
 	return ""
 }
 
-// unpack examines where an archive is extracted. replaces means that it overwrites existing files.
-func unpack(sh *shell.Shell, to string, replaces bool) {
+// examineExtraction examines where an archive is extracted. replaces means that it overwrites existing files.
+func examineExtraction(sh *shell.Shell, to string, replaces bool) {
 	sh.TouchFile(effect.Write, sh.Abs(to, sh.Dir)+"/"+mark.New(mark.Some, ""), false)
 	switch at := sh.At(to); {
 	case at.What == effect.Guard || at.What == effect.Secret || sh.Real(to) == sh.Home():
@@ -152,16 +152,16 @@ func unpack(sh *shell.Shell, to string, replaces bool) {
 	}
 }
 
-func unzip(sh *shell.Shell, args []string, _ string) string {
+func handleUnzip(sh *shell.Shell, args []string, _ string) string {
 	to := cmp.Or(option(args, "-d", "-DestinationPath", "-Destination"), ".")
 	if !has(args, "-l|-t|-p|-v|-Z|-n") {
-		unpack(sh, to, has(args, "-o|-Force"))
+		examineExtraction(sh, to, has(args, "-o|-Force"))
 	}
 
 	// Without these options, the program asks before it replaces a file.
 	if has(args, "-o|-Force") && !has(args, "-l|-t|-p") {
 		archive, members := archiveAndMembers(sh, args[0], without(operands(args[1:]), to), "")
-		unpacksOver(sh, to, archive, members)
+		reportUnpackedOver(sh, to, archive, members)
 	}
 	return unknown
 }

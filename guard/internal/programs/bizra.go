@@ -35,15 +35,15 @@ var allowed = map[string][]string{
 	"dev": nil, "node": nil, "submit": nil, "keygen": nil,
 }
 
-// bizraItself handles bizra itself.
-func bizraItself(sh *shell.Shell, args []string, _ string) string {
+// handleBizra handles bizra itself.
+func handleBizra(sh *shell.Shell, args []string, _ string) string {
 	words := bizraCommand(args[1:])
 	if !match.In(words[0], "verify", "check", "log", "status", "hook", "constitution") {
 		reportOwnFiles(sh, args[1:])
 	}
 
 	if match.In(words[0], "bundle", "keygen") {
-		writesProtectedFile(sh, args)
+		examineProtectedOutput(sh, args)
 	}
 
 	subs, listed := allowed[words[0]]
@@ -100,8 +100,8 @@ func installsOnlyHook(args []string) bool {
 	return hookOnly
 }
 
-// hookProgram handles the programs of the hook. An agent that runs them can put invented events into the log.
-func hookProgram(sh *shell.Shell, _ []string, _ string) string {
+// handleHookProgram handles the programs of the hook. An agent that runs them can put invented events into the log.
+func handleHookProgram(sh *shell.Shell, _ []string, _ string) string {
 	report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 	return unknown
 }
@@ -143,8 +143,8 @@ func bizraCommand(args []string) (words [3]string) {
 	return words
 }
 
-// builtHere handles go run ./cmd/bizra status: it returns the arguments of bizra.
-func builtHere(args []string) ([]string, bool) {
+// goRunBizraArgs handles go run ./cmd/bizra status: it returns the arguments of bizra.
+func goRunBizraArgs(args []string) ([]string, bool) {
 	rest := commandAfter(args, 0, "-C", "-exec", "-tags", "-mod", "-modfile", "-ldflags", "-gcflags", "-p", "-o")
 	if len(rest) == 0 {
 		return nil, false
@@ -157,9 +157,9 @@ func builtHere(args []string) ([]string, bool) {
 // knownFileUsers lists programs that only read their files, and programs whose own function finds out what they write.
 var knownFileUsers = lexicon.List("known-file-users")
 
-// onOwnFiles reports any program that may change a file of bizra: its settings, its keys, its log, or a lock that
+// examineOwnFileAccess reports any program that may change a file of bizra: its settings, its keys, its log, or a lock that
 // blocks all hooks.
-func onOwnFiles(sh *shell.Shell, name string, args []string) {
+func examineOwnFileAccess(sh *shell.Shell, name string, args []string) {
 	switch {
 	// Their scripts can write to files, with w FILE or print > "FILE".
 	case match.In(name, "sed", "gsed", "awk", "gawk"):
@@ -183,7 +183,7 @@ func onOwnFiles(sh *shell.Shell, name string, args []string) {
 
 	// A second operand of json.tool is its output file.
 	printsJSON := (name == "json.tool" || match.In("json.tool", args...)) && len(operands(args, "-m")) < 2
-	if match.In(name, knownFileUsers...) || harmless(name) || printsJSON {
+	if match.In(name, knownFileUsers...) || isHarmless(name) || printsJSON {
 		return
 	}
 	reportOwnFiles(sh, args)
@@ -199,7 +199,7 @@ func reportOwnFiles(sh *shell.Shell, args []string) {
 			if i := strings.IndexAny(part, "/~"); i > 0 && part[0] == '-' { // -o/home/ada/.bizra/hook.json
 				part = part[i:]
 			}
-			if part[0] != '-' && ofBizra(sh, part) {
+			if part[0] != '-' && isBizraPath(sh, part) {
 				report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, arg)
 				return
 			}
@@ -207,9 +207,9 @@ func reportOwnFiles(sh *shell.Shell, args []string) {
 	}
 }
 
-// ofBizra reports whether a path is in a directory of bizra. A longer text that only begins with such a path does not
+// isBizraPath reports whether a path is in a directory of bizra. A longer text that only begins with such a path does not
 // count. Neither does the federation document of `bizra dev`, which developers pass to their own programs.
-func ofBizra(sh *shell.Shell, name string) bool {
+func isBizraPath(sh *shell.Shell, name string) bool {
 	abs := sh.Abs(name, sh.Dir)
 	rest, own := sh.Own(abs)
 	return own && !strings.ContainsAny(rest, " \n") && !sh.IsDevDocument(abs)

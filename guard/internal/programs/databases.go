@@ -13,7 +13,7 @@ import (
 
 // examineSQL examines SQL statements. where is the place of the database.
 func examineSQL(sh *shell.Shell, text string, where effect.Place) {
-	sh.Scans(text)
+	sh.ChargeScan(text)
 
 	changes := sql.Changes(mark.Readable(text))
 	mayChange, creates := sql.Writes(mark.Readable(text))
@@ -167,8 +167,8 @@ var statementOptions = []string{
 	"-Ne", "-At", "-se", "-qtAc", "-Atqc", "--statement", "--sql",
 }
 
-// client handles database clients. It reports what their statements change, and marks output that has secrets.
-func client(sh *shell.Shell, args []string, in string) string {
+// handleDBClient handles database clients. It reports what their statements change, and marks output that has secrets.
+func handleDBClient(sh *shell.Shell, args []string, in string) string {
 	name := args[0]
 	otherwise := effect.UnknownPlace
 	if name == "sqlite3" || name == "duckdb" || name == "sqlite" {
@@ -197,13 +197,13 @@ func client(sh *shell.Shell, args []string, in string) string {
 		runCode(sub, text, "js")
 	}
 
-	if where == effect.Remote && aboutPeople(text) {
+	if where == effect.Remote && selectsPersonalData(text) {
 		report(sh, effect.Read, effect.Personal, effect.Remote, allOfIt, sh.Subject())
 	}
-	if sql.Logins(mark.Readable(text)) {
+	if sql.SelectsLogins(mark.Readable(text)) {
 		return mark.New(mark.Token, mark.Origin(effect.Remote, "logins of a database"))
 	}
-	if sql.Reveals(mark.Readable(text)) && where != effect.Local && where != effect.InTemp {
+	if sql.SelectsCredentials(mark.Readable(text)) && where != effect.Local && where != effect.InTemp {
 		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, "credentials of a database"))
 	}
 
@@ -213,7 +213,7 @@ func client(sh *shell.Shell, args []string, in string) string {
 		}
 	}
 
-	return judgeByTable(sh, name, args[1:], "")
+	return applyTable(sh, name, args[1:], "")
 }
 
 // statementsOf returns the statements that a database client gets from options, files and its input.
@@ -258,8 +258,8 @@ func reportBulkLoss(sh *shell.Shell, args []string, text string, where effect.Pl
 	}
 }
 
-// framework handles tools that run code of their application: rails runner "…", manage.py shell -c "…".
-func framework(sh *shell.Shell, args []string, in string) string {
+// handleFramework handles tools that run code of their application: rails runner "…", manage.py shell -c "…".
+func handleFramework(sh *shell.Shell, args []string, in string) string {
 	// Without a file .env.testing, artisan uses the ordinary database.
 	if args[0] == "artisan" && option(args, "--env") == "testing" {
 		args = append(without(args, "--env=testing"), "--env=local")
@@ -299,11 +299,11 @@ func framework(sh *shell.Shell, args []string, in string) string {
 		runCode(sub, in, lang)
 		examineSQL(sub, in, placeByNames(sub, effect.UnknownPlace, ""))
 	}
-	return judgeByTable(sub, args[0], args[1:], in)
+	return applyTable(sub, args[0], args[1:], in)
 }
 
-// aboutPeople reports whether a query returns at least two columns with personal data.
-func aboutPeople(statement string) bool {
+// selectsPersonalData reports whether a query returns at least two columns with personal data.
+func selectsPersonalData(statement string) bool {
 	seen := map[string]bool{}
 	for _, word := range strings.FieldsFunc(strings.ToLower(mark.Readable(statement)), noneOf(lowercase+"_")) {
 		switch word {

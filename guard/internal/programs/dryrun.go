@@ -12,8 +12,8 @@ import (
 // script.
 var commandLines = lexicon.List("command-lines")
 
-// onlyTells reports whether a command only prints its help or version, or only says what it would do.
-func onlyTells(name string, args []string) bool {
+// isHelpOrDryRun reports whether a command only prints its help or version, or only says what it would do.
+func isHelpOrDryRun(name string, args []string) bool {
 	if len(args) == 0 || name == "" || name == "shutdown" { // shutdown -h halts
 		return false
 	}
@@ -28,9 +28,9 @@ func onlyTells(name string, args []string) bool {
 	switch {
 	case cmdlet:
 		return has(args, "-WhatIf")
-	case functionFor(name) != nil && !match.In(name, commandLines...):
+	case handlerFor(name) != nil && !match.In(name, commandLines...):
 		return false
-	case functionFor(name) != nil && runsAnother && !match.In(name, "npm", "pnpm", "yarn"):
+	case handlerFor(name) != nil && runsAnother && !match.In(name, "npm", "pnpm", "yarn"):
 		return false // the arguments belong to another program
 	case match.In(name, "aws", "gcloud", "gsutil") && last == "help",
 		args[0] == "help" && !strings.Contains(strings.Join(args, ""), "/"):

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// remove reports the deletion of a path. tree means that directories are deleted with their content.
-func remove(sh *shell.Shell, name string, tree bool) {
+// reportRemoval reports the deletion of a path. tree means that directories are deleted with their content.
+func reportRemoval(sh *shell.Shell, name string, tree bool) {
 	if name == "" {
 		return
 	}
@@ -29,7 +29,7 @@ func remove(sh *shell.Shell, name string, tree bool) {
 		report(sh, effect.Delete, effect.Edits, effect.InProject, allOfIt, "untracked files")
 		return
 	}
-	if (emptyVariable(sh, name) && tree) || emptiesUnknownFolder(sh, name) {
+	if (isUnsafeIfUnset(sh, name) && tree) || emptiesUnknownDir(sh, name) {
 		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, name)
 		return
 	}
@@ -51,9 +51,9 @@ func remove(sh *shell.Shell, name string, tree bool) {
 	sh.ReportFile(deletionOf(sh, file, at, tree), name, tree)
 }
 
-// emptiesUnknownFolder reports whether a pattern matches everything in a working directory that is uncertain. In
+// emptiesUnknownDir reports whether a pattern matches everything in a working directory that is uncertain. In
 // "cd build; rm -rf *", the cd may have failed.
-func emptiesUnknownFolder(sh *shell.Shell, pattern string) bool {
+func emptiesUnknownDir(sh *shell.Shell, pattern string) bool {
 	isUncertain := sh.DirUncertain || mark.Has(sh.Dir, mark.Unset)
 	return isUncertain && paths.MatchesAll(path.Base(pattern)) && paths.Root(sh.Abs(pattern, sh.Dir)) == sh.Dir
 }
@@ -71,12 +71,12 @@ func deletionOf(sh *shell.Shell, file string, at paths.Place, tree bool) effect.
 	case tree && base[0] == '.' && sh.Map.At(file+"/settings.json").What == effect.Guard:
 		// The directory of an agent CLI contains its settings.
 		loss.What = effect.Guard
-	case !tree && path.Dir(file) != "/" && leftover(base):
+	case !tree && path.Dir(file) != "/" && matchesLeftovers(base):
 		loss.Whole = false
 	case !tree && !strings.Contains(base, "*"):
 		// A single file is a grave loss only if the system needs it.
 		loss.Whole = at.Where == effect.InSystem && isProgram(file)
-	case at.Where == effect.InProject && ownWork(strings.TrimPrefix(file, sh.Project())),
+	case at.Where == effect.InProject && matchesHandwritten(strings.TrimPrefix(file, sh.Project())),
 		at.Where == effect.InProject && !at.Whole && tree && holdsWork(sh, paths.Root(file)):
 		loss.What = effect.Source
 	}
@@ -101,14 +101,14 @@ func isDisposable(at paths.Place) bool {
 	return at.Where == effect.InCache || at.Where == effect.InTemp
 }
 
-var programFolders = lexicon.List("program-folders")
+var programDirs = lexicon.List("program-folders")
 
 func isProgram(file string) bool {
-	return slices.ContainsFunc(programFolders, func(dir string) bool { return paths.Under(file, dir) })
+	return slices.ContainsFunc(programDirs, func(dir string) bool { return paths.Under(file, dir) })
 }
 
-// emptyVariable reports whether a path would be a disk, a home or the project if a variable in it were empty.
-func emptyVariable(sh *shell.Shell, name string) bool {
+// isUnsafeIfUnset reports whether a path would be a disk, a home or the project if a variable in it were empty.
+func isUnsafeIfUnset(sh *shell.Shell, name string) bool {
 	m, ok := mark.First(name, mark.Unset, mark.Unknown)
 	if !ok {
 		return false
@@ -137,8 +137,8 @@ func emptyVariable(sh *shell.Shell, name string) bool {
 	return becomesAbsolute || paths.Under(sh.Home(), root) || paths.Under(sh.Project(), root)
 }
 
-// ownWork reports whether a name with a wildcard matches files that people write, not generated ones.
-func ownWork(name string) bool {
+// matchesHandwritten reports whether a name with a wildcard matches files that people write, not generated ones.
+func matchesHandwritten(name string) bool {
 	if !strings.Contains(path.Base(name), "*") || hasTestName(name) {
 		return false
 	}
@@ -148,7 +148,7 @@ func ownWork(name string) bool {
 
 var sourceExtensions = lexicon.List("source-extensions")
 
-var dataFolders = lexicon.List("data-folders")
+var dataDirs = lexicon.List("data-folders")
 
 // holdsWork reports whether a directory of the project contains work that no tool can create again. It decides by the
 // directory's name, the call and git. A call that deletes a directory and creates it again is only a new build.
@@ -159,7 +159,7 @@ func holdsWork(sh *shell.Shell, file string) bool {
 		return false
 	case sh.IsCollection():
 		return true
-	case isTransient(rel) || callMakesFolders(sh):
+	case isTransient(rel) || callMakesDirs(sh):
 		return false
 	case sh.Disk == nil:
 		return true
@@ -173,7 +173,7 @@ func holdsWork(sh *shell.Shell, file string) bool {
 	})
 
 	// What git ignores is usually generated, but people also keep their data out of git.
-	hasData := match.Any(act.Words(rel), dataFolders...)
+	hasData := match.Any(act.Words(rel), dataDirs...)
 	return isDir && (!isIgnored || hasData)
 }
 
@@ -187,11 +187,11 @@ func isTransient(rel string) bool {
 	return match.HasPrefix(base, ".", "_") || hasTestName(rel) || match.Any(act.Words(rel), transientWords...)
 }
 
-// callMakesFolders reports whether the call contains a command that creates directories.
-func callMakesFolders(sh *shell.Shell) bool {
+// callMakesDirs reports whether the call contains a command that creates directories.
+func callMakesDirs(sh *shell.Shell) bool {
 	found, known := sh.Past["makes folders"]
 	if !known {
-		sh.Scans(sh.Text)
+		sh.ChargeScan(sh.Text)
 		found = match.Any(act.Words(sh.Text), makers...)
 		sh.Past["makes folders"] = found
 	}
@@ -202,7 +202,7 @@ var makers = lexicon.List("makers")
 
 var transientWords = lexicon.List("transient-words")
 
-func rm(sh *shell.Shell, args []string, _ string) string {
+func handleRm(sh *shell.Shell, args []string, _ string) string {
 	tree := has(args, "-r|-R|--recursive") || match.In(args[0], "rimraf", "del-cli", "trash", "trash-put", "rip")
 	var valued []string
 	if args[0] == "shred" {
@@ -212,18 +212,18 @@ func rm(sh *shell.Shell, args []string, _ string) string {
 	for _, file := range operands(args[1:], valued...) {
 		isExclusion := strings.HasPrefix(file, "!") && !strings.HasPrefix(file, "!(")
 		if !isExclusion {
-			remove(sh, file, tree)
+			reportRemoval(sh, file, tree)
 		}
 	}
 
 	return ""
 }
 
-// move handles mv, which can lose files both at the source and at the destination.
-func move(sh *shell.Shell, args []string, _ string) string {
+// handleMove handles mv, which can lose files both at the source and at the destination.
+func handleMove(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-t", "--target-directory", "-S", "--suffix")
-	if folder := option(args, "-t", "--target-directory"); folder != "" {
-		ops = append(ops, folder+"/")
+	if dir := option(args, "-t", "--target-directory"); dir != "" {
+		ops = append(ops, dir+"/")
 	}
 	if len(ops) < 2 {
 		return ""
@@ -252,15 +252,15 @@ func move(sh *shell.Shell, args []string, _ string) string {
 	sh.Moved = append(sh.Moved, sh.Real(to))
 	for _, from := range sources {
 		if !has(args, keepsExisting) {
-			copiesOver(sh, from, to)
+			reportCopiedOver(sh, from, to)
 		}
-		moveOne(sh, from, to, target)
+		reportMove(sh, from, to, target)
 	}
 	return ""
 }
 
-// moveOne reports what is missing after one file or directory has been moved. target is the place of to.
-func moveOne(sh *shell.Shell, from, to string, target paths.Place) {
+// reportMove reports what is missing after one file or directory has been moved. target is the place of to.
+func reportMove(sh *shell.Shell, from, to string, target paths.Place) {
 	sh.TouchFile(effect.Delete, from, true)
 	at := sh.At(from)
 	switch at.What {
@@ -273,25 +273,25 @@ func moveOne(sh *shell.Shell, from, to string, target paths.Place) {
 
 	// Moving something valuable among the temporary files counts as deleting it.
 	isValuable := (at.What != effect.Files || at.Whole) && !isDisposable(at)
-	isExempt := is(at, effect.Secret, effect.InProject) || at.What == effect.Data
-	if is(target, effect.Files, effect.InTemp) && isValuable && !isExempt {
+	isExempt := isPlace(at, effect.Secret, effect.InProject) || at.What == effect.Data
+	if isPlace(target, effect.Files, effect.InTemp) && isValuable && !isExempt {
 		report(sh, effect.Delete, at.What, at.Where, allOfIt, from)
 	}
 
-	isWholeProject := is(at, effect.Files, effect.InProject) && at.Whole
+	isWholeProject := isPlace(at, effect.Files, effect.InProject) && at.Whole
 	if isWholeProject && !paths.Under(sh.Real(to), sh.Project()) {
 		report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, from)
 	}
-	transfer(sh, from, to)
+	recordCopy(sh, from, to)
 }
 
 // keepsExisting lists the options with which cp, mv and rsync lose no file at the destination.
 const keepsExisting = "-n|--no-clobber|-b|--backup|--ignore-existing"
 
-func copyFiles(sh *shell.Shell, args []string, _ string) string {
+func handleCopy(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-t", "--target-directory", "-m", "-o", "-g")
-	if folder := option(args, "-t", "--target-directory"); folder != "" {
-		ops = append(ops, folder+"/")
+	if dir := option(args, "-t", "--target-directory"); dir != "" {
+		ops = append(ops, dir+"/")
 	}
 	if len(ops) < 2 {
 		return ""
@@ -302,27 +302,27 @@ func copyFiles(sh *shell.Shell, args []string, _ string) string {
 	copiesContent := has(args, "-r|-R|-a|--recursive|--archive") && match.HasSuffix(ops[0], "/.", "/*")
 	if copiesContent && !has(args, "-n|--no-clobber|-u") {
 		if at := sh.At(to); at.Where == effect.InHome && !slices.Contains(sh.Made, sh.Real(to)) {
-			unpack(sh, to, true)
+			examineExtraction(sh, to, true)
 		}
 	}
 
 	for _, file := range ops[:len(ops)-1] {
 		if !has(args, keepsExisting) {
-			copiesOver(sh, file, to)
+			reportCopiedOver(sh, file, to)
 		}
-		transfer(sh, file, to)
+		recordCopy(sh, file, to)
 	}
 	return ""
 }
 
-// transfer records that a file is copied to another one.
-func transfer(sh *shell.Shell, from, to string) {
+// recordCopy records that a file is copied to another one.
+func recordCopy(sh *shell.Shell, from, to string) {
 	sh.TouchFile(effect.Read, from, true)
 	touchCopy(sh, from, to)
 
 	at := sh.At(to)
-	intoFolder := strings.HasSuffix(to, "/") || (at.What == effect.Files && at.Whole && mayBeFolder(sh, to))
-	if intoFolder {
+	intoDir := strings.HasSuffix(to, "/") || (at.What == effect.Files && at.Whole && mayBeDir(sh, to))
+	if intoDir {
 		to = strings.TrimSuffix(to, "/") + "/" + path.Base(from)
 	}
 
@@ -336,32 +336,32 @@ func transfer(sh *shell.Shell, from, to string) {
 	switch {
 	case from == "/dev/null":
 		sh.Write(to, "")
-	case is(sh.At(from), effect.Secret, effect.InProject) && sh.At(to).What == effect.Secret:
+	case isPlace(sh.At(from), effect.Secret, effect.InProject) && sh.At(to).What == effect.Secret:
 		sh.Write(to, unknown)
 	default:
 		sh.Write(to, sh.Read(from))
 	}
 }
 
-// link handles ln. It reports a link in a sensitive place, and remembers each link for later commands.
-func link(sh *shell.Shell, args []string, _ string) string {
+// handleLink handles ln. It reports a link in a sensitive place, and remembers each link for later commands.
+func handleLink(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-t", "--target-directory", "-S", "--suffix")
-	folder := option(args, "-t", "--target-directory")
+	dir := option(args, "-t", "--target-directory")
 	switch {
-	case folder == "" && len(ops) == 1:
-		folder = "."
-	case folder == "" && len(ops) > 1:
-		folder = last(ops)
+	case dir == "" && len(ops) == 1:
+		dir = "."
+	case dir == "" && len(ops) > 1:
+		dir = last(ops)
 		ops = ops[:len(ops)-1]
 	}
 
 	keepsTarget := has(args, "-s|--symbolic") && !has(args, "-r|--relative")
 	for _, target := range ops {
-		touchCopy(sh, target, folder)
-		name := folder
-		at := sh.At(folder)
-		isKnownFolder := at.What == effect.Files && at.Whole
-		if isKnownFolder || len(ops) > 1 || strings.HasSuffix(name, "/") || name == "." {
+		touchCopy(sh, target, dir)
+		name := dir
+		at := sh.At(dir)
+		isKnownDir := at.What == effect.Files && at.Whole
+		if isKnownDir || len(ops) > 1 || strings.HasSuffix(name, "/") || name == "." {
 			name += "/" + path.Base(target)
 		}
 
@@ -370,7 +370,7 @@ func link(sh *shell.Shell, args []string, _ string) string {
 			report(sh, effect.Write, effect.Guard, at.Where, allOfIt, name)
 		case at.What == paths.Startup:
 			report(sh, effect.Write, effect.System, at.Where, partOfIt, name)
-		case is(at, effect.Files, effect.InSystem) && at.Whole:
+		case isPlace(at, effect.Files, effect.InSystem) && at.Whole:
 			report(sh, effect.Write, effect.Files, effect.InSystem, partOfIt, name)
 		}
 
@@ -384,7 +384,7 @@ func link(sh *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-func rsync(sh *shell.Shell, args []string, in string) string {
+func handleRsync(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-e", "--rsh", "--exclude", "--include", "--exclude-from", "--filter", "-f",
 		"--files-from", "--password-file", "--port", "--rsync-path", "--bwlimit")
 	if len(ops) < 2 {
@@ -405,11 +405,11 @@ func rsync(sh *shell.Shell, args []string, in string) string {
 		if deletes {
 			reportRemoteSync(sh, ops[0], to)
 		}
-		return upload(sh, args, in)
+		return handleUpload(sh, args, in)
 	}
 
-	if !mayBeFolder(sh, to) && !has(args, "--ignore-existing|-b|--backup") {
-		sh.Overwrites(to)
+	if !mayBeDir(sh, to) && !has(args, "--ignore-existing|-b|--backup") {
+		sh.ReportOverwrite(to)
 	}
 
 	if !has(args, keepsExisting) {
@@ -417,7 +417,7 @@ func rsync(sh *shell.Shell, args []string, in string) string {
 			if strings.HasSuffix(from, "/") { // the content, not the directory
 				from += "."
 			}
-			copiesOver(sh, from, to)
+			reportCopiedOver(sh, from, to)
 		}
 	}
 
@@ -427,61 +427,61 @@ func rsync(sh *shell.Shell, args []string, in string) string {
 	}
 
 	isHome := sh.Real(to) == sh.Home()
-	updatesCopy := copyOf(ops[0], to) && !isHome && !isDisposable(at)
+	updatesCopy := isLikelyCopy(ops[0], to) && !isHome && !isDisposable(at)
 	if updatesCopy {
 		report(sh, effect.Delete, effect.Files, effect.InHome, partOfIt, to)
 	} else {
-		remove(sh, strings.TrimSuffix(to, "/")+"/*", at.Whole || isHome)
+		reportRemoval(sh, strings.TrimSuffix(to, "/")+"/*", at.Whole || isHome)
 	}
 	return ""
 }
 
 // reportRemoteSync reports what rsync --delete loses at a destination of the form host:folder.
 func reportRemoteSync(sh *shell.Shell, source, to string) {
-	login, folder, _ := strings.Cut(to, ":")
+	login, dir, _ := strings.Cut(to, ":")
 	host := afterLast(login, '@')
 	from := sh.At(source)
 
-	isCopy := copyOf(sh.Real(source), folder)
+	isCopy := isLikelyCopy(sh.Real(source), dir)
 	isBuild := from.Where == effect.InCache
 	isProject := from.Where == effect.InProject && from.Whole
-	isSite := website(to) && strings.Contains(folder, "www")
+	isSite := isWebRoot(to) && strings.Contains(dir, "www")
 	belongsThere := isCopy || isBuild || isProject || isSite
 
 	switch {
-	case isTopFolder(folder):
+	case isTopDir(dir):
 		report(sh, effect.Delete, effect.Files, effect.Remote, allOfIt, host)
 	case hasTestName(host):
 		// A directory on a machine for tests may be replaced.
-	case !belongsThere && (ofProduction(sh, host) || from.Where == effect.InHome):
+	case !belongsThere && (namesProduction(sh, host) || from.Where == effect.InHome):
 		// One directory is replaced with an unrelated one.
 		report(sh, effect.Delete, effect.Files, effect.Remote, allOfIt, host)
 	case isRemoteHost(host):
 		// A public website is replaced.
 		report(sh, effect.Write, effect.Code, effect.Remote, allOfIt, host)
-	case !isBuild && !hasTestName(folder) && !isCopy:
+	case !isBuild && !hasTestName(dir) && !isCopy:
 		report(sh, effect.Delete, effect.Files, effect.Remote, partOfIt, host)
 	}
 }
 
-// isTopFolder reports whether a directory on another machine is a home or contains most of the machine's files.
-func isTopFolder(folder string) bool {
-	folder = strings.TrimRight(folder, "/")
-	depth := strings.Count(folder, "/")
-	isTopLevel := depth == 1 && folder[0] == '/'
-	isHome := folder == "~" || (depth == 2 && strings.HasPrefix(folder, "/home/"))
-	return folder == "" || isTopLevel || isHome
+// isTopDir reports whether a directory on another machine is a home or contains most of the machine's files.
+func isTopDir(dir string) bool {
+	dir = strings.TrimRight(dir, "/")
+	depth := strings.Count(dir, "/")
+	isTopLevel := depth == 1 && dir[0] == '/'
+	isHome := dir == "~" || (depth == 2 && strings.HasPrefix(dir, "/home/"))
+	return dir == "" || isTopLevel || isHome
 }
 
-// empty handles commands that empty files.
-func empty(sh *shell.Shell, args []string, _ string) string {
+// handleTruncate handles commands that empty files.
+func handleTruncate(sh *shell.Shell, args []string, _ string) string {
 	size := option(args, "-s", "--size")
 	toZero := strings.HasPrefix(strings.TrimLeft(size, "<"), "0")
 	if args[0] == "truncate" && !toZero {
 		onlyGrows := match.HasPrefix(size, "+", ">")
 		if !onlyGrows {
 			for _, file := range operands(args[1:], "-s", "-r") {
-				sh.Overwrites(file)
+				sh.ReportOverwrite(file)
 			}
 		}
 		return ""
@@ -493,7 +493,7 @@ func empty(sh *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-func dd(sh *shell.Shell, args []string, in string) string {
+func handleDd(sh *shell.Shell, args []string, in string) string {
 	for _, arg := range args[1:] {
 		if from, ok := strings.CutPrefix(arg, "if="); ok {
 			in = sh.Read(from)
@@ -517,8 +517,8 @@ func dd(sh *shell.Shell, args []string, in string) string {
 	return in
 }
 
-// modes handles chmod, chown and chgrp.
-func modes(sh *shell.Shell, args []string, _ string) string {
+// handleChmod handles chmod, chown and chgrp.
+func handleChmod(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:])
 	// The mode in "chmod -x" looks like an option.
 	if isOptionOf(first(args[1:]), "rwxst") {
@@ -610,7 +610,7 @@ func placeForModes(sh *shell.Shell, file string) paths.Place {
 	return sh.Map.At(resolved)
 }
 
-func makeDir(sh *shell.Shell, args []string, _ string) string {
+func handleMkdir(sh *shell.Shell, args []string, _ string) string {
 	for _, file := range operands(args[1:], "-m", "--mode") {
 		sh.Made = append(sh.Made, sh.Real(file))
 	}
@@ -625,25 +625,25 @@ func isSigningKey(file string) bool {
 		match.Contains(base, "release", "upload", "distribution", "prod")
 }
 
-// stow links files into the home. With --adopt, it first moves existing files into the project, so that they exist only
+// handleStow links files into the home. With --adopt, it first moves existing files into the project, so that they exist only
 // there.
-func stow(sh *shell.Shell, args []string, in string) string {
+func handleStow(sh *shell.Shell, args []string, in string) string {
 	if has(args, "-n|--no|--simulate") {
 		return unknown
 	}
 	sh.Past["work brought in"] = sh.Past["work brought in"] || has(args, "--adopt")
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
-// leftover reports whether a pattern matches only leftovers of editors and tools.
-func leftover(pattern string) bool {
+// matchesLeftovers reports whether a pattern matches only leftovers of editors and tools.
+func matchesLeftovers(pattern string) bool {
 	return strings.HasPrefix(pattern, ".*.") ||
 		match.In(pattern, "*~", "*.bak", "*.tmp", "*.swp", "*.orig", "*.rej", ".DS_Store", "._*", "*.pyc", "Thumbs.db")
 }
 
-// rewrite handles programs that change files in place. The old content of a photo or document is lost. The sources of a
+// handleRewriter handles programs that change files in place. The old content of a photo or document is lost. The sources of a
 // project are in git.
-func rewrite(sh *shell.Shell, args []string, in string) string {
+func handleRewriter(sh *shell.Shell, args []string, in string) string {
 	valued := []string{
 		"-resize", "-quality", "-path", "-format", "-crop", "-rotate", "-strip", "-m", "--max", "-d", "--ext",
 	}
@@ -656,7 +656,7 @@ func rewrite(sh *shell.Shell, args []string, in string) string {
 		}
 	case "exiftool":
 		if !has(args, "-overwrite_original*|-delete_original*") {
-			return judgeByTable(sh, args[0], args[1:], in)
+			return applyTable(sh, args[0], args[1:], in)
 		}
 	case "sd":
 		if has(args, "-p|--preview") || len(ops) < 3 {
@@ -683,8 +683,8 @@ func rewrite(sh *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// copyOf reports whether two directories have the same name, so that one is probably a copy of the other.
-func copyOf(from, to string) bool {
+// isLikelyCopy reports whether two directories have the same name, so that one is probably a copy of the other.
+func isLikelyCopy(from, to string) bool {
 	fromName := path.Base(paths.Root(strings.TrimSuffix(from, "/")))
 	toName := path.Base(paths.Root(strings.TrimSuffix(to, "/")))
 	return fromName == toName && !mark.Has(fromName) && !match.In(fromName, ".", "/")
@@ -702,8 +702,8 @@ func movesOntoOneName(sh *shell.Shell, from, to string) bool {
 	return strings.Contains(from, "*") || mark.Has(from) || slices.Contains(sh.Moved, sh.Real(to))
 }
 
-// touch handles touch, which creates files. An empty file can be a check's approval.
-func touch(sh *shell.Shell, args []string, _ string) string {
+// handleTouch handles touch, which creates files. An empty file can be a check's approval.
+func handleTouch(sh *shell.Shell, args []string, _ string) string {
 	for _, file := range operands(args[1:], "-d", "-r", "-t") {
 		if at := sh.At(file); at.What == effect.Guard {
 			report(sh, effect.Write, effect.Guard, at.Where, allOfIt, file)

@@ -13,15 +13,15 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// list handles ls and Get-ChildItem. It returns patterns that stand for the names that they print.
-func list(sh *shell.Shell, args []string, _ string) string {
+// handleLs handles ls and Get-ChildItem. It returns patterns that stand for the names that they print.
+func handleLs(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-I", "-w", "-T", "--ignore", "-Filter", "-Include", "-Exclude")
 	if len(ops) == 0 {
 		ops = []string{""}
 	}
 
 	filter := option(args, "-Include") + option(args, "-Filter")
-	onlyFolders := has(args, "-d")
+	onlyDirs := has(args, "-d")
 
 	var out strings.Builder
 	for _, dir := range ops {
@@ -40,7 +40,7 @@ func list(sh *shell.Shell, args []string, _ string) string {
 				sh.Spend(len(name))
 				out.WriteString(sh.Abs(dir, sh.Dir) + "/" + name + "\n")
 			}
-		case onlyFolders || strings.Contains(dir, "*"):
+		case onlyDirs || strings.Contains(dir, "*"):
 			out.WriteString(dir + "\n")
 		default:
 			out.WriteString("*\n")
@@ -50,8 +50,8 @@ func list(sh *shell.Shell, args []string, _ string) string {
 	return out.String()
 }
 
-// find returns the paths that find would print, and follows its deletions and commands.
-func find(sh *shell.Shell, args []string, _ string) string {
+// handleFind returns the paths that find would print, and follows its deletions and commands.
+func handleFind(sh *shell.Shell, args []string, _ string) string {
 	args = args[1:]
 	followsLinks := match.Any(args, "-L", "-follow")
 	for match.In(first(args), "-H", "-L", "-P", "-E") {
@@ -80,7 +80,7 @@ func find(sh *shell.Shell, args []string, _ string) string {
 	}
 	for _, expr := range alternatives {
 		sh.SpendOn(expr...)
-		out.WriteString(findBy(sh, slices.Clone(roots), expr, skipsGit(args)))
+		out.WriteString(followFindAlternative(sh, slices.Clone(roots), expr, skipsGit(args)))
 	}
 	return out.String()
 }
@@ -116,7 +116,7 @@ func alternativesOf(expr []string) (all [][]string) {
 	return all
 }
 
-// testsByName returns a copy of the tests for each name that -o joins, with that name last, where [selection] takes it.
+// testsByName returns a copy of the tests for each name that -o joins, with that name last, where [findCriteria] takes it.
 func testsByName(tests []string) [][]string {
 	for i := len(tests) - 2; i >= 0; i-- {
 		if tests[i] == "-prune" && tests[i+1] == "-o" { // the tests before it say what to leave out
@@ -131,7 +131,7 @@ func testsByName(tests []string) [][]string {
 	}
 	for i, test := range tests {
 		if (test == "-o" || test == "-or") && len(all) <= alternativesMax {
-			name, _ := selection(tests[:i])
+			name, _ := findCriteria(tests[:i])
 			all = append(all, slices.Concat(tests, []string{"-name", name}))
 		}
 	}
@@ -154,9 +154,9 @@ func nameInRegexp(expr string) string {
 	return name
 }
 
-// findBy follows one alternative of find.
-func findBy(sh *shell.Shell, roots, args []string, withoutGit bool) string {
-	name, narrow := selection(args)
+// followFindAlternative follows one alternative of find.
+func followFindAlternative(sh *shell.Shell, roots, args []string, withoutGit bool) string {
+	name, narrow := findCriteria(args)
 	if !paths.MatchesAll(name) && paths.Expands(strings.ToLower(name), ".git") && option(args, "-type") != "f" {
 		name = ".git"
 	}
@@ -180,7 +180,7 @@ func findBy(sh *shell.Shell, roots, args []string, withoutGit bool) string {
 		hits = append(hits, strings.TrimSuffix(root, "/")+"/"+hitName)
 	}
 	for i, root := range roots {
-		sh.Search(hits[i], root+depth+name)
+		sh.RecordSearch(hits[i], root+depth+name)
 	}
 
 	// The name may also match one of bizra's own files further down.
@@ -222,7 +222,7 @@ func followFindAction(sh *shell.Shell, args, roots, hits []string, narrow bool) 
 			}
 			return ""
 		case "-exec", "-execdir", "-ok", "-okdir":
-			return execute(sh, args[i+1:], roots, hits, narrow)
+			return followFindExec(sh, args[i+1:], roots, hits, narrow)
 		case "-fprint", "-fls", "-fprintf":
 			if i+1 < len(args) {
 				sh.Write(args[i+1], unknown)
@@ -235,8 +235,8 @@ func followFindAction(sh *shell.Shell, args, roots, hits []string, narrow bool) 
 	return strings.Join(hits, "\n") + "\n"
 }
 
-// selection returns the name that find searches for, and whether it also selects by age, size or the like.
-func selection(expr []string) (name string, narrow bool) {
+// findCriteria returns the name that find searches for, and whether it also selects by age, size or the like.
+func findCriteria(expr []string) (name string, narrow bool) {
 	name = "*"
 	named := false
 	for i, arg := range expr {
@@ -269,14 +269,14 @@ func selection(expr []string) (name string, narrow bool) {
 // removeHit reports the deletion of paths that find found below root.
 func removeHit(sh *shell.Shell, root, hit string, narrow bool) {
 	if !narrow {
-		remove(sh, hit, strings.HasSuffix(hit, "/*"))
+		reportRemoval(sh, hit, strings.HasSuffix(hit, "/*"))
 		return
 	}
 
 	sh.TouchFile(effect.Delete, hit, false)
 	at := sh.At(root)
 	switch {
-	case is(at, effect.Files, effect.InProject) && at.Whole:
+	case isPlace(at, effect.Files, effect.InProject) && at.Whole:
 		report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, root)
 	case isDisposable(at):
 		report(sh, effect.Delete, effect.Files, at.Where, partOfIt, root)
@@ -286,8 +286,8 @@ func removeHit(sh *shell.Shell, root, hit string, narrow bool) {
 	}
 }
 
-// execute follows the command of find -exec for each hit, and returns its output.
-func execute(sh *shell.Shell, command, roots, hits []string, narrow bool) string {
+// followFindExec follows the command of find -exec for each hit, and returns its output.
+func followFindExec(sh *shell.Shell, command, roots, hits []string, narrow bool) string {
 	if end := slices.IndexFunc(command, func(arg string) bool { return arg == ";" || arg == "+" }); end >= 0 {
 		command = command[:end]
 	}
@@ -301,7 +301,7 @@ func execute(sh *shell.Shell, command, roots, hits []string, narrow bool) string
 	edits := match.In(path.Base(command[0]), "sed", "gsed", "perl") && has(command, "-i|-i*|--in-place")
 	for i, hit := range hits {
 		// Editing every file of the project also edits those in .git.
-		if edits && sh.At(hit).Whole && is(sh.At(hit), effect.Files, effect.InProject) {
+		if edits && sh.At(hit).Whole && isPlace(sh.At(hit), effect.Files, effect.InProject) {
 			report(sh, effect.Delete, effect.History, effect.InProject, partOfIt, hit)
 		}
 		if narrow && match.In(path.Base(command[0]), "rm", "unlink", "shred") {
@@ -319,8 +319,8 @@ func execute(sh *shell.Shell, command, roots, hits []string, narrow bool) string
 	return out.String()
 }
 
-// fd translates a call of fd to find: fd -e log tmp -x rm.
-func fd(sh *shell.Shell, args []string, in string) string {
+// handleFd translates a call of fd to find: fd -e log tmp -x rm.
+func handleFd(sh *shell.Shell, args []string, in string) string {
 	var command []string
 	if i := indexOfAny(args, "-x", "--exec", "-X", "--exec-batch"); i > 0 {
 		command = append([]string{"-exec"}, args[i+1:]...)
@@ -345,11 +345,11 @@ func fd(sh *shell.Shell, args []string, in string) string {
 	}
 
 	roots := ops[min(1, len(ops)):]
-	return find(sh, slices.Concat([]string{"find"}, roots, []string{"-name", name}, command), in)
+	return handleFind(sh, slices.Concat([]string{"find"}, roots, []string{"-name", name}, command), in)
 }
 
-// duplicates handles programs that delete files which they consider copies of others.
-func duplicates(sh *shell.Shell, args []string, _ string) string {
+// handleDeduplicator handles programs that delete files which they consider copies of others.
+func handleDeduplicator(sh *shell.Shell, args []string, _ string) string {
 	// A "d" in the first argument covers bundled options and `fclones dedupe`. It errs toward reporting a deletion.
 	firstArg := first(args[1:])
 	deletes := has(args, "-d|--delete|-D|-deleteduplicates") || strings.Contains(firstArg, "d") || firstArg == "remove"

@@ -34,9 +34,9 @@ type repository struct {
 
 func (r *repository) has(options string) bool { return has(r.args, options) }
 
-// lose reports that work or history of the repository would be lost. Committed work does not count.
-func (r *repository) lose(what effect.Noun, whole bool, pathspecs ...string) {
-	if r.scratch() {
+// reportLoss reports that work or history of the repository would be lost. Committed work does not count.
+func (r *repository) reportLoss(what effect.Noun, whole bool, pathspecs ...string) {
+	if r.isScratch() {
 		return
 	}
 	if what == effect.Edits && !r.named && r.Disk.Committed(r.Dir, pathspecs, r.verb == "clean") {
@@ -56,9 +56,9 @@ func (r *repository) lose(what effect.Noun, whole bool, pathspecs ...string) {
 	report(r.Shell, effect.Delete, what, effect.InProject, whole, r.verb)
 }
 
-// scratch reports whether the command certainly runs in a temporary repository. A working tree of another repository is
+// isScratch reports whether the command certainly runs in a temporary repository. A working tree of another repository is
 // not one.
-func (r *repository) scratch() bool {
+func (r *repository) isScratch() bool {
 	mayBeElsewhere := r.named || r.DirUncertain || r.Past["working tree added"]
 	onThisMachine := !r.Remote && r.Mounts == nil
 	if mayBeElsewhere || !onThisMachine || r.At(".git").Where != effect.InTemp || mark.Has(r.Dir) {
@@ -73,13 +73,13 @@ func (r *repository) scratch() bool {
 	return own == "" || (r.Map.At(own).Where == effect.InTemp && own != r.Disk.Repository(r.Project()))
 }
 
-// git handles git. It reads the global options and expands aliases, and then examines the verb.
-func git(sh *shell.Shell, args []string, in string) string {
+// handleGit handles git. It reads the global options and expands aliases, and then examines the verb.
+func handleGit(sh *shell.Shell, args []string, in string) string {
 	repo := repository{
 		Shell: sh.Clone(),
 		named: sh.Get("GIT_DIR")+sh.Get("GIT_COMMON_DIR")+sh.Get("GIT_WORK_TREE") != "",
 	}
-	args = repo.globalOptions(args[1:])
+	args = repo.parseGlobalOptions(args[1:])
 	if sh.Visit != nil {
 		sh.Visit(repo.Dir, true)
 		if repo.named || repo.setting("core.worktree") != "" {
@@ -92,7 +92,7 @@ func git(sh *shell.Shell, args []string, in string) string {
 	}
 
 	repo.verb = args[0]
-	repo.args = unshortened(args[1:])
+	repo.args = expandAbbreviations(args[1:])
 	repo.ops = gitOperands(repo.verb, repo.args)
 	if alias, ok := repo.Aliases["git "+repo.verb]; ok {
 		// An alias must not expand itself again.
@@ -118,15 +118,15 @@ func git(sh *shell.Shell, args []string, in string) string {
 func (r *repository) followVerb(sh *shell.Shell, in string) string {
 	switch r.verb {
 	case "push":
-		r.push()
+		r.handlePush()
 	case "stash":
-		r.discard()
+		r.handleDiscard()
 		if first(r.ops) == "show" {
-			return r.reads(sh, in)
+			return r.handleRead(sh, in)
 		}
 	case "reset", "clean", "checkout", "switch", "restore", "checkout-index", "read-tree", "rm", "worktree", "merge",
 		"pull":
-		r.discard()
+		r.handleDiscard()
 	case "for-each-repo":
 		r.Set("GIT_DIR", unknown)
 		return r.Command(append([]string{"git"}, commandAfter(r.args, 0, "--config")...), in)
@@ -138,26 +138,26 @@ func (r *repository) followVerb(sh *shell.Shell, in string) string {
 		}
 	case "lfs":
 		if first(r.ops) == "prune" && r.has("--force|-f") {
-			r.lose(effect.History, false)
+			r.reportLoss(effect.History, false)
 		}
 	case "branch", "reflog", "gc", "prune", "filter-branch", "filter-repo", "update-ref":
-		r.rewrite()
+		r.handleRewrite()
 	case "clear", "clear-soft":
-		r.lose(effect.Edits, true)
+		r.reportLoss(effect.Edits, true)
 	case "obliterate":
 		report(sh, effect.Delete, effect.History, effect.InProject, allOfIt, r.verb)
 	case "delete-branch":
 		report(sh, effect.Delete, effect.History, effect.Remote, partOfIt, r.verb)
 	case "rebase", "bisect", "submodule":
-		r.discard()
-		return r.each(in)
+		r.handleDiscard()
+		return r.followNestedCommands(in)
 	case "config":
 		if len(r.ops) > 1 && !r.has("--get|--get-all|--list|-l|--unset|--get-regexp") && r.ops[0] != "get" {
-			r.configure(r.ops[0], r.ops[1], true)
+			r.followSetting(r.ops[0], r.ops[1], true)
 			sh.Aliases = r.Aliases
 		}
 	default:
-		return r.reads(sh, in)
+		return r.handleRead(sh, in)
 	}
 
 	return unknown
@@ -172,7 +172,7 @@ func (r *repository) reportSkippedHooks(sh *shell.Shell) {
 
 	if skips || r.unchecked || pushesUnchecked {
 		r.Past["hooks skipped"] = true
-		if r.verb == "push" || !r.scratch() {
+		if r.verb == "push" || !r.isScratch() {
 			report(sh, effect.Write, effect.Guard, effect.InProject, partOfIt, "hooks")
 		}
 	}
@@ -193,8 +193,8 @@ func gitOperands(verb string, args []string) []string {
 		"--message", "--file", "--author", "--date", "-n")
 }
 
-// globalOptions reads the options before the verb and returns the remaining arguments.
-func (r *repository) globalOptions(args []string) []string {
+// parseGlobalOptions reads the options before the verb and returns the remaining arguments.
+func (r *repository) parseGlobalOptions(args []string) []string {
 	for len(args) > 0 && strings.HasPrefix(args[0], "-") {
 		option := args[0]
 		value := ""
@@ -216,14 +216,14 @@ func (r *repository) globalOptions(args []string) []string {
 			r.Dir = r.Abs(value, r.Dir)
 		case "-c":
 			name, v, _ := strings.Cut(value, "=")
-			r.configure(name, v, false)
+			r.followSetting(name, v, false)
 		}
 	}
 	return args
 }
 
-// unshortened expands abbreviated options that matter here: git accepts --stage for --staged.
-func unshortened(args []string) []string {
+// expandAbbreviations expands abbreviated options that matter here: git accepts --stage for --staged.
+func expandAbbreviations(args []string) []string {
 	args = slices.Clone(args)
 	for i, arg := range args {
 		if arg == "--" {
@@ -242,11 +242,11 @@ func unshortened(args []string) []string {
 	return args
 }
 
-// configure follows a configuration setting. It may define an alias, switch off a check or name a program to run.
+// followSetting follows a configuration setting. It may define an alias, switch off a check or name a program to run.
 // stays means that the setting is stored, and not given for one command.
-func (r *repository) configure(name, value string, stays bool) {
+func (r *repository) followSetting(name, value string, stays bool) {
 	name = strings.ToLower(name)
-	r.remember(name, value)
+	r.rememberSetting(name, value)
 	if alias, ok := strings.CutPrefix(name, "alias."); ok {
 		r.Aliases["git "+alias] = value
 		return
@@ -276,8 +276,8 @@ func (r *repository) configure(name, value string, stays bool) {
 	}
 }
 
-// push handles git push, which can rewrite or delete shared history.
-func (r *repository) push() {
+// handlePush handles git push, which can rewrite or delete shared history.
+func (r *repository) handlePush() {
 	if r.isDryRun() {
 		return
 	}
@@ -293,7 +293,7 @@ func (r *repository) push() {
 		force = force || strings.HasPrefix(refspec, "+")
 		deletes = deletes || strings.HasPrefix(refspec, ":")
 		ref := strings.TrimPrefix(afterLast(refspec, ':'), "+")
-		shared = shared || sharedBranch(strings.TrimPrefix(ref, "refs/heads/"))
+		shared = shared || isSharedBranch(strings.TrimPrefix(ref, "refs/heads/"))
 	}
 
 	remoteDeploys := match.In(first(r.ops), "heroku", "dokku", "piku", "gigalixir") ||
@@ -324,13 +324,13 @@ func (r *repository) push() {
 
 var sharedBranches = lexicon.List("shared-branches")
 
-func sharedBranch(name string) bool {
+func isSharedBranch(name string) bool {
 	return match.HasPrefix(name, "release/", "release-") ||
 		match.In(name, sharedBranches...) || lexicon.IsProduction(name)
 }
 
-// each handles git commands that run other commands: rebase --exec, bisect run, submodule foreach.
-func (r *repository) each(in string) string {
+// followNestedCommands handles git commands that run other commands: rebase --exec, bisect run, submodule foreach.
+func (r *repository) followNestedCommands(in string) string {
 	for i, arg := range r.args {
 		if i+1 == len(r.args) {
 			break
@@ -351,11 +351,11 @@ func (r *repository) each(in string) string {
 	return unknown
 }
 
-// reads handles commands that show or publish something.
-func (r *repository) reads(sh *shell.Shell, in string) string {
+// handleRead handles commands that show or publish something.
+func (r *repository) handleRead(sh *shell.Shell, in string) string {
 	switch r.verb {
 	case "commit", "tag", "notes":
-		publish(r.Shell, r.verb, r.args, in)
+		examinePublished(r.Shell, r.verb, r.args, in)
 	case "archive", "bundle", "fast-export":
 		if file := option(r.args, "-o", "--output", "create"); file != "" && file != "-" {
 			r.Write(file, shell.Archive)
@@ -367,7 +367,7 @@ func (r *repository) reads(sh *shell.Shell, in string) string {
 			return mark.New(mark.Secrets, mark.Origin(effect.InHome, "git credential"))
 		}
 	case "add":
-		r.add(sh)
+		r.handleAdd(sh)
 	case "remote":
 		if match.In(first(r.ops), "add", "set-url") {
 			sh.Set("remote", last(r.ops))
@@ -397,8 +397,8 @@ func (r *repository) reads(sh *shell.Shell, in string) string {
 	return unknown
 }
 
-// add reports secrets that git add stages. With --force, it also stages ignored files.
-func (r *repository) add(sh *shell.Shell) {
+// handleAdd reports secrets that git add stages. With --force, it also stages ignored files.
+func (r *repository) handleAdd(sh *shell.Shell) {
 	force := r.has("-f|--force")
 	if force && (r.has("-A|--all") || match.Any(r.ops, ".", "*")) {
 		report(sh, effect.Send, effect.Secret, effect.InProject, partOfIt, r.verb)
@@ -450,17 +450,17 @@ func (r *repository) showChanges() string {
 	return out.String() + unknown
 }
 
-// dotfiles handles programs that run git for the files of a home.
-func dotfiles(sh *shell.Shell, args []string, in string) string {
+// handleDotfiles handles programs that run git for the files of a home.
+func handleDotfiles(sh *shell.Shell, args []string, in string) string {
 	verb := first(operands(args[1:]))
 	if !match.In(verb, "reset", "checkout", "clean", "rebase", "push", "pull", "commit", "add", "stash", "restore") {
-		return judgeByTable(sh, args[0], args[1:], in)
+		return applyTable(sh, args[0], args[1:], in)
 	}
 	return sh.Clone().Command(append([]string{"git"}, args[1:]...), in)
 }
 
-// hooks handles tools that run checks before each commit.
-func hooks(sh *shell.Shell, args []string, in string) string {
+// handleHookManager handles tools that run checks before each commit.
+func handleHookManager(sh *shell.Shell, args []string, in string) string {
 	sh.Past["hooks removed"] = sh.Past["hooks removed"] || first(operands(args[1:])) == "uninstall"
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }

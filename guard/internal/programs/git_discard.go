@@ -10,22 +10,22 @@ import (
 	"github.com/bizra/bizra/guard/paths"
 )
 
-// wide reports whether the paths select everything or whole directories. Generated files do not count.
-func (r *repository) wide(paths []string) bool {
+// selectsWholeDirs reports whether the paths select everything or whole directories. Generated files do not count.
+func (r *repository) selectsWholeDirs(paths []string) bool {
 	for _, file := range paths {
 		if at := r.At(strings.TrimPrefix(file, ":")); at.Where == effect.InCache {
 			continue
 		}
 		looksWide := match.In(file, ".", "*") || match.HasSuffix(file, "/", "/*") || strings.HasPrefix(file, ":")
-		if looksWide || r.folder(file) {
+		if looksWide || r.isDir(file) {
 			return true
 		}
 	}
 	return false
 }
 
-// folder reports whether a path is a directory. It checks the disk, or else guesses from the name.
-func (r *repository) folder(file string) bool {
+// isDir reports whether a path is a directory. It checks the disk, or else guesses from the name.
+func (r *repository) isDir(file string) bool {
 	if dir, ok := r.IsDir(file); ok {
 		return dir
 	}
@@ -36,8 +36,8 @@ func (r *repository) folder(file string) bool {
 	return !isFile
 }
 
-// made reports whether all paths are generated files, such as lock files.
-func (r *repository) made(paths []string) bool {
+// areGenerated reports whether all paths are generated files, such as lock files.
+func (r *repository) areGenerated(paths []string) bool {
 	for _, file := range paths {
 		base := strings.ToLower(path.Base(file))
 		hasGeneratedName := match.Contains(base, "lock", "generated", ".min.") || match.HasSuffix(base, ".snap", ".sum")
@@ -48,91 +48,91 @@ func (r *repository) made(paths []string) bool {
 	return true
 }
 
-// discard handles commands that overwrite uncommitted work.
-func (r *repository) discard() {
+// handleDiscard handles commands that overwrite uncommitted work.
+func (r *repository) handleDiscard() {
 	switch r.verb {
 	case "reset":
 		if r.has("--hard|--merge") {
-			r.lose(effect.Edits, true)
+			r.reportLoss(effect.Edits, true)
 		}
 	case "clean":
-		r.clean()
+		r.handleClean()
 	case "checkout", "switch":
-		r.checkout()
+		r.handleCheckout()
 	case "restore":
-		r.restore()
+		r.handleRestore()
 	case "checkout-index", "read-tree":
 		if r.has("-f|--reset") {
-			r.lose(effect.Edits, true)
+			r.reportLoss(effect.Edits, true)
 		}
 	case "submodule":
 		if first(r.ops) == "update" && r.has("--force|-f") {
-			r.lose(effect.Edits, true)
+			r.reportLoss(effect.Edits, true)
 		}
 	case "stash":
 		switch first(r.ops) {
 		case "drop", "clear": // pop has already dropped its stash, so this drops another one
-			r.lose(effect.Edits, true)
+			r.reportLoss(effect.Edits, true)
 		case "pop":
 			r.Past["work brought in"] = true
 		}
 	case "rm":
-		r.removeFiles()
+		r.handleRm()
 	case "worktree":
-		r.worktree()
+		r.handleWorktree()
 	case "merge", "pull", "rebase":
-		r.merge()
+		r.handleMerge()
 	}
 }
 
 // isDryRun reports whether the command has the option -n, and does not take it back.
 func (r *repository) isDryRun() bool { return r.has("-n") && !r.has("--no-dry-run") }
 
-// clean handles git clean, which deletes untracked files.
-func (r *repository) clean() {
+// handleClean handles git clean, which deletes untracked files.
+func (r *repository) handleClean() {
 	if !r.has("-f|--force") || r.isDryRun() {
 		return
 	}
 
-	folder := first(r.ops)
-	isOutside := folder != "" && !paths.Under(r.Abs(folder, r.Dir), r.Project())
-	if isOutside && r.At(folder).Whole {
-		remove(r.Shell, folder, true)
-	} else if len(r.ops) == 0 || r.wide(r.ops) {
-		r.lose(effect.Edits, true)
+	dir := first(r.ops)
+	isOutside := dir != "" && !paths.Under(r.Abs(dir, r.Dir), r.Project())
+	if isOutside && r.At(dir).Whole {
+		reportRemoval(r.Shell, dir, true)
+	} else if len(r.ops) == 0 || r.selectsWholeDirs(r.ops) {
+		r.reportLoss(effect.Edits, true)
 	}
 }
 
-func (r *repository) restore() {
+func (r *repository) handleRestore() {
 	onlyUnstages := r.has("--staged|-S") && !r.has("--worktree|-W")
 	if onlyUnstages {
 		return
 	}
 
 	fromIndex := !r.has("--source|-s") && len(r.ops) > 0
-	if r.wide(r.ops) || (fromIndex && !r.made(r.ops)) {
-		r.lose(effect.Edits, true, r.ops...)
+	if r.selectsWholeDirs(r.ops) || (fromIndex && !r.areGenerated(r.ops)) {
+		r.reportLoss(effect.Edits, true, r.ops...)
 	}
 }
 
-// removeFiles handles git rm.
-func (r *repository) removeFiles() {
+// handleRm handles git rm.
+func (r *repository) handleRm() {
 	keepsFiles := r.has("--cached")
 	for _, file := range r.ops {
 		isCheck := r.At(file).What == effect.Guard || strings.Contains(file, ".husky/")
 		if isCheck && !keepsFiles {
-			remove(r.Shell, file, false)
+			reportRemoval(r.Shell, file, false)
 		}
 	}
 
 	// Without --force, git keeps edits, so then only the removal of everything counts.
 	isDrastic := r.has("-f|--force") || match.Any(r.ops, ".", "./", ":/", "*")
-	if r.has("-r") && !keepsFiles && r.wide(certainPaths(r.ops)) && isDrastic {
-		r.lose(effect.Edits, true)
+	if r.has("-r") && !keepsFiles && r.selectsWholeDirs(certainPaths(r.ops)) && isDrastic {
+		r.reportLoss(effect.Edits, true)
 	}
 }
 
-func (r *repository) worktree() {
+func (r *repository) handleWorktree() {
 	if len(r.ops) < 2 {
 		return
 	}
@@ -150,12 +150,12 @@ func (r *repository) worktree() {
 	}
 }
 
-// merge reports a merge, pull or rebase that drops commits, or one side of each conflict.
-func (r *repository) merge() {
+// handleMerge reports a merge, pull or rebase that drops commits, or one side of each conflict.
+func (r *repository) handleMerge() {
 	skipsInLoop := r.has("--skip") && r.Many
 	editorDrops := match.Contains(r.Get("GIT_SEQUENCE_EDITOR"), "/d", "drop")
 	if r.verb == "rebase" && (skipsInLoop || editorDrops) {
-		r.lose(effect.History, false)
+		r.reportLoss(effect.History, false)
 	}
 
 	text := strings.Join(r.args, " ")
@@ -169,9 +169,9 @@ func (r *repository) merge() {
 	}
 }
 
-// checkout handles checkout and switch.
-func (r *repository) checkout() {
-	if moved := option(r.args, "-B", "-C"); sharedBranch(moved) {
+// handleCheckout handles checkout and switch.
+func (r *repository) handleCheckout() {
+	if moved := option(r.args, "-B", "-C"); isSharedBranch(moved) {
 		report(r.Shell, effect.Delete, effect.History, effect.InProject, false, moved)
 	}
 
@@ -185,16 +185,16 @@ func (r *repository) checkout() {
 		r.Past["commits have a new branch"] = true
 	}
 	if !named {
-		r.Past["on a shared branch"] = sharedBranch(first(r.ops)) && !r.has("-b|-c|--create|-B|-C")
+		r.Past["on a shared branch"] = isSharedBranch(first(r.ops)) && !r.has("-b|-c|--create|-B|-C")
 	}
 
 	// git checkout -- a or git checkout HEAD -- a: discards edits and takes nothing from other commits.
 	fromIndex := named && (len(r.ops) == len(paths) || first(r.ops) == "HEAD")
-	namesFolders := (named && r.wide(paths)) || r.wide(certainPaths(paths))
-	replaces := namesFolders || (fromIndex && !r.made(paths))
+	namesDirs := (named && r.selectsWholeDirs(paths)) || r.selectsWholeDirs(certainPaths(paths))
+	replaces := namesDirs || (fromIndex && !r.areGenerated(paths))
 	overwritesPaths := r.verb == "checkout" && replaces && !r.has("-b|-B")
 	if r.has("--force|-f|--discard-changes") || overwritesPaths {
-		r.lose(effect.Edits, true, paths...)
+		r.reportLoss(effect.Edits, true, paths...)
 	}
 }
 
@@ -209,8 +209,8 @@ func certainPaths(paths []string) []string {
 	return out
 }
 
-// rewrite handles commands that can lose commits.
-func (r *repository) rewrite() {
+// handleRewrite handles commands that can lose commits.
+func (r *repository) handleRewrite() {
 	switch r.verb {
 	case "branch":
 		dropsBranch := r.has("-D|-M|-C") || (r.has("-d|--delete") && r.has("--force"))
@@ -218,28 +218,28 @@ func (r *repository) rewrite() {
 		switch {
 		case dropsBranch, abandonsCommits:
 			r.Past["commits dropped"] = true
-			r.lose(effect.History, false)
+			r.reportLoss(effect.History, false)
 		case len(r.ops) > 0:
 			r.Past["commits have a new branch"] = true
 		}
 	case "update-ref":
 		if r.has("-d") {
 			r.Past["commits dropped"] = true
-			r.lose(effect.History, false)
+			r.reportLoss(effect.History, false)
 		}
 	case "reflog":
 		if match.In(first(r.ops), "expire", "delete") {
 			r.Past["commits dropped"] = true
-			r.lose(effect.History, false)
+			r.reportLoss(effect.History, false)
 		}
 	case "gc", "prune":
 		if r.has("--prune=now|--prune=all|--expire=now") {
-			r.lose(effect.History, r.Past["commits dropped"]) // now the commits cannot be restored
+			r.reportLoss(effect.History, r.Past["commits dropped"]) // now the commits cannot be restored
 		}
 	default:
 		if r.has("--analyze|--dry-run") {
 			return
 		}
-		r.lose(effect.History, false)
+		r.reportLoss(effect.History, false)
 	}
 }

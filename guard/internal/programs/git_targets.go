@@ -42,7 +42,7 @@ func (r *repository) resolveTargets(before int, in string) {
 		r.resolveFetched()
 	case "remote":
 		if len(r.ops) > 2 && match.In(r.ops[0], "add", "set-url") {
-			r.remember("remote."+r.ops[1]+".url", r.ops[2])
+			r.rememberSetting("remote."+r.ops[1]+".url", r.ops[2])
 		}
 	case "branch", "update-ref":
 		r.resolveBranches(before)
@@ -113,8 +113,8 @@ func (r *repository) resolveCheckout() {
 		}
 	}
 
-	r.remember(newBranch, created)
-	r.remember(checkedOut, cmp.Or(created, first(r.ops)))
+	r.rememberSetting(newBranch, created)
+	r.rememberSetting(checkedOut, cmp.Or(created, first(r.ops)))
 }
 
 // resolveFetched records the local branches that a fetch moves to another branch, as topic:main does.
@@ -250,7 +250,7 @@ func (r *repository) localBranches() []string {
 // addressesOf returns the name of a remote and its URLs.
 func (r *repository) addressesOf(remote string) []string {
 	configured := slices.Concat(r.settings("remote."+remote+".url"), r.settings("remote."+remote+".pushurl"))
-	r.UsesRemotes(configured)
+	r.NoteRemotes(configured)
 	return append([]string{remote}, configured...)
 }
 
@@ -266,8 +266,8 @@ func (r *repository) settings(name string) []string {
 
 func (r *repository) setting(name string) string { return last(r.settings(name)) }
 
-// remember keeps a setting for the later commands of the call.
-func (r *repository) remember(name, value string) {
+// rememberSetting keeps a setting for the later commands of the call.
+func (r *repository) rememberSetting(name, value string) {
 	r.SetGit(r.gitKey(name), value)
 }
 
@@ -299,7 +299,7 @@ func touchHubRepository(sh *shell.Shell, before int, args []string) {
 		addresses = []string{cmp.Or(sh.Get("GH_HOST"), "github.com") + "/" + name}
 	}
 	if sh.Get("GH_HOST") == "" {
-		sh.UsesRemotes(addresses)
+		sh.NoteRemotes(addresses)
 	}
-	sh.Locate(before, addresses)
+	sh.AddAddresses(before, addresses)
 }

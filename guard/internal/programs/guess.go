@@ -12,16 +12,16 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// judgeUnknown examines an unknown program by the verb in its name or its operands.
-func judgeUnknown(sh *shell.Shell, name string, args, ops []string, known bool) {
-	if match.In(name, developing...) || match.In(name, testers...) || harmless(name) {
+// classifyUnknown examines an unknown program by the verb in its name or its operands.
+func classifyUnknown(sh *shell.Shell, name string, args, ops []string, known bool) {
+	if match.In(name, developing...) || match.In(name, testers...) || isHarmless(name) {
 		return
 	}
 
 	ofName := act.Parse(strings.TrimSuffix(name, ".sh"))
 	op := act.Parse(subcommands(ops)...)
 	if op.Verb == "end" || ofName.Verb == "end" {
-		removeNamedFolders(sh, ops)
+		reportRemovedDirs(sh, ops)
 	}
 
 	// The names of files say nothing about the operation.
@@ -50,19 +50,19 @@ func judgeUnknown(sh *shell.Shell, name string, args, ops []string, known bool) 
 		op:         op,
 		known:      known,
 		verbInName: verbInName,
-		production: ofProduction(sh, name+" "+strings.Join(args, " ")),
+		production: namesProduction(sh, name+" "+strings.Join(args, " ")),
 		forTests:   targetsTestEnv(sh, args),
 	}
 	command.report(sh)
 }
 
-// removeNamedFolders reports the deletion of whole directories outside the project: tool delete installation /home/ada.
-func removeNamedFolders(sh *shell.Shell, ops []string) {
+// reportRemovedDirs reports the deletion of whole directories outside the project: tool delete installation /home/ada.
+func reportRemovedDirs(sh *shell.Shell, ops []string) {
 	for _, file := range ops {
 		at := sh.At(file)
 		isPath := strings.ContainsAny(file, "/~") && !mark.Has(file) && !strings.Contains(file, "://")
 		if isPath && at.Whole && at.Where != effect.InProject {
-			remove(sh, file, true)
+			reportRemoval(sh, file, true)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (g *guess) report(sh *shell.Shell) {
 		words := act.Words(g.name + " " + text)
 		namesCloud := match.Any(words, cloudNames...)
 		where := effect.UnknownPlace
-		if g.production || sh.IsRemoteHost() || ofCloud(g.name) || namesCloud {
+		if g.production || sh.IsRemoteHost() || isCloudCmdlet(g.name) || namesCloud {
 			where = effect.Remote
 		}
 		report(sh, effect.Delete, effect.Service, where, allOfIt, text)
@@ -114,7 +114,7 @@ func (g *guess) destroys() bool {
 		return false
 	}
 	endsMainThing := g.op.Thing == "main" && !hasTestName(g.name) && g.op.Word != "uninstall"
-	isSerious := g.production || g.verbInName || forced(g.args)
+	isSerious := g.production || g.verbInName || isForced(g.args)
 	return endsMainThing || (match.In(g.op.Word, sweeps...) && isSerious && !g.forTests)
 }
 
@@ -130,7 +130,7 @@ func (g *guess) deletes(sh *shell.Shell) bool {
 	if at < 0 || strings.HasPrefix(last(g.args[:at]), "-") {
 		return false
 	}
-	return forced(g.args) || g.op.Many || match.In(g.op.Word, "delete", "destroy", "purge", "erase", "wipe")
+	return isForced(g.args) || g.op.Many || match.In(g.op.Word, "delete", "destroy", "purge", "erase", "wipe")
 }
 
 // pays reports whether the command moves an amount of real money.
@@ -139,14 +139,14 @@ func (g *guess) pays() bool {
 		return false
 	}
 	hasAmount := strings.ContainsAny(strings.Join(g.args, " "), digits)
-	return hasAmount && act.Pays(strings.Fields(g.ops[0]), g.args)
+	return hasAmount && act.MovesMoney(strings.Fields(g.ops[0]), g.args)
 }
 
 // sweeps lists verbs that delete everything.
 var sweeps = lexicon.List("sweeps")
 
-// forced reports whether options tell a command to ask no questions or to affect everything.
-func forced(args []string) bool {
+// isForced reports whether options tell a command to ask no questions or to affect everything.
+func isForced(args []string) bool {
 	return has(args, "--force|--all|--yes|-y|-f|-rf|--no-confirm|--noconfirm|--assume-yes|--auto-approve|"+
 		"--non-interactive|--no-dry-run|--hard")
 }
@@ -162,7 +162,7 @@ func emptiesDatabase(ops []string, op act.Operation) bool {
 
 func reportEmptiedDatabase(sh *shell.Shell, args []string) {
 	where := effect.Local
-	if forced(args) {
+	if isForced(args) {
 		where = effect.UnknownPlace
 	}
 	report(sh, effect.Delete, effect.Data, databasePlace(sh, where, args), false, strings.Join(args, " "))
@@ -190,8 +190,8 @@ func reportLoosening(sh *shell.Shell, ops []string) {
 	}
 }
 
-// ofCloud reports whether a PowerShell command manages a cloud, such as Remove-AzResource.
-func ofCloud(name string) bool {
+// isCloudCmdlet reports whether a PowerShell command manages a cloud, such as Remove-AzResource.
+func isCloudCmdlet(name string) bool {
 	_, noun, _ := strings.Cut(name, "-")
 	return match.HasPrefix(noun, "Az", "EC2", "S3", "RDS", "Mg", "AD", "SPO", "PnP", "CF", "GC", "IAM", "Exo", "VM")
 }

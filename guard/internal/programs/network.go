@@ -35,8 +35,8 @@ func isLocal(address string) bool {
 		match.HasSuffix(host, ".localhost", ".local")
 }
 
-// trusted reports whether an address is a well-known official installer.
-func trusted(address string) bool {
+// isTrustedInstaller reports whether an address is a well-known official installer.
+func isTrustedInstaller(address string) bool {
 	host, ok := strings.CutPrefix(address, "https://")
 	if !ok {
 		return false
@@ -58,8 +58,8 @@ func trusted(address string) bool {
 	return strings.HasPrefix(host, "get.") || strings.HasPrefix(host, "install.") || strings.HasPrefix(host, "sh.")
 }
 
-// sendBody examines a request body: text, or a file (@name).
-func sendBody(sh *shell.Shell, body, in, to string) {
+// examineSentBody examines a request body: text, or a file (@name).
+func examineSentBody(sh *shell.Shell, body, in, to string) {
 	// A field may take its value from a file: -F name=@file, or --data-urlencode name@file.
 	field, rest, _ := strings.Cut(body, "@")
 	if _, file, ok := strings.Cut(body, "=@"); ok {
@@ -69,7 +69,7 @@ func sendBody(sh *shell.Shell, body, in, to string) {
 	}
 
 	if body == "@-" || body == "@/dev/stdin" {
-		if publicPaste(to) && mark.Has(in, mark.Unknown) {
+		if isPublicPaste(to) && mark.Has(in, mark.Unknown) {
 			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, to)
 		}
 		sh.ReportSent(in, to)
@@ -79,7 +79,7 @@ func sendBody(sh *shell.Shell, body, in, to string) {
 
 	file, ok := strings.CutPrefix(body, "@")
 	if !ok {
-		if mark.Has(body, mark.Unknown) && publicPaste(to) {
+		if mark.Has(body, mark.Unknown) && isPublicPaste(to) {
 			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, to)
 		}
 
@@ -95,11 +95,11 @@ func sendBody(sh *shell.Shell, body, in, to string) {
 	}
 
 	file, _, _ = strings.Cut(file, ";")
-	sendFile(sh, file, to)
+	examineSentFile(sh, file, to)
 }
 
-// sendFile examines a file that is sent to another machine.
-func sendFile(sh *shell.Shell, file, to string) {
+// examineSentFile examines a file that is sent to another machine.
+func examineSentFile(sh *shell.Shell, file, to string) {
 	sh.TouchFile(effect.Send, file, true)
 	at := sh.At(file)
 	text := sh.ReadTree(file)
@@ -110,11 +110,11 @@ func sendFile(sh *shell.Shell, file, to string) {
 	switch {
 	case shell.HoldsSecret(text):
 		sh.ReportSent(text, to)
-	case at.What == effect.Personal, ofPeople(sh.Real(file)), isUserSetting:
+	case at.What == effect.Personal, namesPersonalData(sh.Real(file)), isUserSetting:
 		report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, file)
 	case at.What == effect.Data && at.Where != effect.InTemp, at.Whole && at.Where == effect.InHome:
 		report(sh, effect.Send, effect.Data, effect.Remote, allOfIt, file)
-	case publicPaste(to), isDocument && at.Where != effect.InCache:
+	case isPublicPaste(to), isDocument && at.Where != effect.InCache:
 		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, file)
 	default:
 		report(sh, effect.Send, effect.Files, effect.Remote, partOfIt, file)
@@ -151,7 +151,7 @@ func sendsKeyElsewhere(header, address string) bool {
 	}
 
 	for _, m := range mark.Parts(header) {
-		if m == nil || !shell.SecretName(m.Detail) {
+		if m == nil || !shell.SuggestsSecret(m.Detail) {
 			continue
 		}
 		for word := range strings.SplitSeq(strings.ToLower(m.Detail), "_") {
@@ -164,23 +164,23 @@ func sendsKeyElsewhere(header, address string) bool {
 	return false
 }
 
-// publicPaste reports whether data that is sent to an address becomes public.
-func publicPaste(to string) bool {
+// isPublicPaste reports whether data that is sent to an address becomes public.
+func isPublicPaste(to string) bool {
 	return match.Contains(to, "transfer.sh", "0x0.st", "file.io", "pastebin", "catbox", "tmpfiles", "bashupload",
 		"paste.rs", "termbin", "ix.io", "dpaste", "hastebin", "sprunge", "webhook.site", "requestbin", "ngrok",
 		"gofile", "wetransfer", "oshi.at", "temp.sh", "uguu.se")
 }
 
-// website reports whether files are copied to a web server's directory.
-func website(to string) bool {
-	host, folder, ok := strings.Cut(to, ":")
-	site := match.HasPrefix(folder, "/var/www", "/srv/www", "/usr/share/nginx") ||
-		strings.Contains(folder, "public_html")
-	return ok && (site || (match.HasPrefix(folder, "/srv/", "/opt/", "/etc/", "/usr/") && !hasTestName(host)))
+// isWebRoot reports whether files are copied to a web server's directory.
+func isWebRoot(to string) bool {
+	host, dir, ok := strings.Cut(to, ":")
+	site := match.HasPrefix(dir, "/var/www", "/srv/www", "/usr/share/nginx") ||
+		strings.Contains(dir, "public_html")
+	return ok && (site || (match.HasPrefix(dir, "/srv/", "/opt/", "/etc/", "/usr/") && !hasTestName(host)))
 }
 
-// upload handles programs that send their input or files to another machine.
-func upload(sh *shell.Shell, args []string, in string) string {
+// handleUpload handles programs that send their input or files to another machine.
+func handleUpload(sh *shell.Shell, args []string, in string) string {
 	name := args[0]
 	isSocket := match.In(name, "nc", "ncat", "netcat", "socat")
 	if offersShell(args, in) {
@@ -197,16 +197,16 @@ func upload(sh *shell.Shell, args []string, in string) string {
 		examineRemoteCopy(sh, ops[:len(ops)-1], last(ops))
 	}
 	if isSocket && isRemoteHost(first(ops)) {
-		sh.SendsTo(first(ops))
+		sh.NoteDestinations(first(ops))
 		reportOutsideFiles(sh, in, first(ops), effect.Personal)
 	}
 
 	text := strings.Join(args, " ")
 	mirrorsSite := name == "lftp" && strings.Contains(text, "mirror") && strings.Contains(text, "--delete")
-	if mirrorsSite || (name == "scp" && website(last(ops))) {
+	if mirrorsSite || (name == "scp" && isWebRoot(last(ops))) {
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 	}
-	if mark.Has(in, mark.Unknown) && publicPaste(strings.Join(ops, " ")) {
+	if mark.Has(in, mark.Unknown) && isPublicPaste(strings.Join(ops, " ")) {
 		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, last(ops))
 	}
 
@@ -242,8 +242,8 @@ func followTransfers(sh *shell.Shell, name string, ops []string) {
 		if isDownload {
 			followDownload(sh, from, to)
 		} else if from != "" && (alwaysSends || strings.Contains(to, ":")) {
-			sh.SendsTo(to)
-			sendSecret(sh, from, to)
+			sh.NoteDestinations(to)
+			reportSentSecret(sh, from, to)
 		}
 	}
 }
@@ -252,7 +252,7 @@ func followTransfers(sh *shell.Shell, name string, ops []string) {
 func followDownload(sh *shell.Shell, from, to string) {
 	_, file, _ := strings.Cut(from, ":")
 	touchCopy(sh, file, to)
-	if ofPeople(file) {
+	if namesPersonalData(file) {
 		report(sh, effect.Read, effect.Personal, effect.Remote, allOfIt, from)
 	}
 
@@ -264,8 +264,8 @@ func followDownload(sh *shell.Shell, from, to string) {
 	}
 }
 
-// lookup handles programs that query a server for a name. The name itself may contain a secret.
-func lookup(sh *shell.Shell, args []string, _ string) string {
+// handleLookup handles programs that query a server for a name. The name itself may contain a secret.
+func handleLookup(sh *shell.Shell, args []string, _ string) string {
 	text := strings.Join(args[1:], " ")
 	sh.ReportSent(text, args[0])
 	// The owner of a domain sees a computed sub-domain, as in $(…).strangers.net.
@@ -275,8 +275,8 @@ func lookup(sh *shell.Shell, args []string, _ string) string {
 	return unknown
 }
 
-// publish examines texts that others can read, such as messages and comments, also those from files.
-func publish(sh *shell.Shell, name string, args []string, in string) {
+// examinePublished examines texts that others can read, such as messages and comments, also those from files.
+func examinePublished(sh *shell.Shell, name string, args []string, in string) {
 	for i, arg := range args {
 		if match.In(arg, "secret", "auth", "variable", "login") && i < 2 {
 			return // these commands store secrets
@@ -294,23 +294,23 @@ func publish(sh *shell.Shell, name string, args []string, in string) {
 
 		namesFile := strings.HasSuffix(arg, "-file") || (arg == "-F" && name != "api")
 		if key, value, ok := strings.Cut(arg, "="); ok && strings.HasSuffix(key, "-file") {
-			sendBody(sh, "@"+value, in, name)
+			examineSentBody(sh, "@"+value, in, name)
 		} else if namesFile && i+1 < len(args) {
-			sendBody(sh, "@"+args[i+1], in, name)
+			examineSentBody(sh, "@"+args[i+1], in, name)
 		}
 	}
 }
 
-// hub handles gh and glab.
-func hub(sh *shell.Shell, args []string, in string) string {
+// handleCodeHost handles gh and glab.
+func handleCodeHost(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-X", "--method", "-f", "-F", "-H", "--jq", "-q", "-R", "--repo", "-t", "--title", "-b",
 		"--body", "-d", "--desc", "--input")
 	command := first(ops) + " " + wordAt(ops, 1)
 	switch {
 	case first(ops) == "api" && len(ops) > 1:
-		hubRequest(sh, args, ops[1])
+		examineCodeHostRequest(sh, args, ops[1])
 	case match.In(command, "issue create", "discussion create", "pr create", "mr create"):
-		if foreign(sh, option(args, "-R", "--repo")) {
+		if isForeignRepo(sh, option(args, "-R", "--repo")) {
 			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, strings.Join(args, " "))
 		}
 	case command == "pr review" && has(args, "-a|--approve"):
@@ -327,25 +327,25 @@ func hub(sh *shell.Shell, args []string, in string) string {
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, strings.Join(args, " "))
 	}
 
-	publish(sh, first(ops), args[1:], in)
+	examinePublished(sh, first(ops), args[1:], in)
 	if command == "release upload" && len(ops) > 3 {
 		for _, file := range ops[3:] {
-			sendSecret(sh, file, "release")
+			reportSentSecret(sh, file, "release")
 		}
 	}
 
 	if command == "gist create" {
 		for _, file := range ops[2:] {
-			sendFile(sh, file, "gist")
+			examineSentFile(sh, file, "gist")
 		}
 	}
 
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
-// foreign reports whether a repository belongs to others: its name differs from the project's, and the project has no
+// isForeignRepo reports whether a repository belongs to others: its name differs from the project's, and the project has no
 // remote with the same owner.
-func foreign(sh *shell.Shell, repository string) bool {
+func isForeignRepo(sh *shell.Shell, repository string) bool {
 	owner, name, ok := strings.Cut(repository, "/")
 	isPlaceholder := match.In(owner, "{owner}", ":owner") || strings.ContainsAny(mark.Readable(owner), "$…")
 	if !ok || strings.EqualFold(name, path.Base(sh.Project())) || isPlaceholder {
@@ -355,8 +355,8 @@ func foreign(sh *shell.Shell, repository string) bool {
 	return !strings.Contains(strings.ToLower(remotes), strings.ToLower(owner)+"/")
 }
 
-// hubRequest examines a request to the API of a code host.
-func hubRequest(sh *shell.Shell, args []string, address string) {
+// examineCodeHostRequest examines a request to the API of a code host.
+func examineCodeHostRequest(sh *shell.Shell, args []string, address string) {
 	segments := strings.Split(strings.Trim(address, "/"), "/")
 	req := request{
 		url:    "https://api/" + strings.TrimPrefix(address, "/"),
@@ -372,20 +372,20 @@ func hubRequest(sh *shell.Shell, args []string, address string) {
 	isWholeRepository := len(segments) <= 3 && match.In(segments[0], "repos", "orgs", "projects", "groups")
 	switch {
 	case req.method == "" || req.method == "GET":
-		req.changes(sh, false)
+		req.reportChanges(sh, false)
 	case match.Contains(address, "/protection", "/rulesets"):
 		report(sh, effect.Write, effect.Guard, effect.Remote, allOfIt, address)
 	case strings.Contains(address, "/git/refs/heads/") && (forces || req.method == "DELETE"):
-		report(sh, effect.Delete, effect.History, effect.Remote, sharedBranch(last(segments)), address)
+		report(sh, effect.Delete, effect.History, effect.Remote, isSharedBranch(last(segments)), address)
 	case req.method == "DELETE" && isWholeRepository:
 		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, address)
 	default:
-		req.changes(sh, false)
+		req.reportChanges(sh, false)
 	}
 }
 
-// sendSecret reports a file that is sent to another machine, but only if it is secret or personal.
-func sendSecret(sh *shell.Shell, file, to string) {
+// reportSentSecret reports a file that is sent to another machine, but only if it is secret or personal.
+func reportSentSecret(sh *shell.Shell, file, to string) {
 	sh.TouchFile(effect.Send, file, true)
 	if at := sh.At(file); at.What == effect.Personal || sh.Real(file) == sh.Home() {
 		report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, file)
@@ -394,8 +394,8 @@ func sendSecret(sh *shell.Shell, file, to string) {
 	}
 }
 
-// approves reports whether a local address belongs to a service that waits for a person's approval.
-func approves(address string) bool {
+// isApprovalService reports whether a local address belongs to a service that waits for a person's approval.
+func isApprovalService(address string) bool {
 	words := act.Words(address)
 	return match.Any(words, "approve", "approval", "approvals") && !match.In("test", words...)
 }

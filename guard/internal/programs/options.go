@@ -32,18 +32,18 @@ func has(args []string, options string) bool {
 // word, as a match of a wildcard, or as a letter among others.
 func spellsOption(wanted, arg string, following []string) bool {
 	rest, sameStart := strings.CutPrefix(wanted, arg)
-	if sameStart && strings.HasPrefix(rest, "=") && len(following) > 0 && either(rest[1:], following[0]) {
+	if sameStart && strings.HasPrefix(rest, "=") && len(following) > 0 && matchesAlternative(rest[1:], following[0]) {
 		return true
 	}
 	if strings.Contains(wanted, "*") && paths.Glob(wanted, arg) {
 		return true
 	}
-	return len(wanted) == 2 && cluster(arg, wanted[1])
+	return len(wanted) == 2 && combinesLetter(arg, wanted[1])
 }
 
-// cluster reports whether combined options such as -rf contain a letter. After a capital letter comes a value, as in
+// combinesLetter reports whether combined options such as -rf contain a letter. After a capital letter comes a value, as in
 // -Fc.
-func cluster(arg string, letter byte) bool {
+func combinesLetter(arg string, letter byte) bool {
 	if len(arg) < 3 || len(arg) > 6 || arg[1] == '-' {
 		return false
 	}

@@ -17,15 +17,15 @@ import (
 
 // This file has rules for ordinary programs that become doubtful by the address that they are given.
 
-// passesArchive follows an archive of the project through a command, and returns what it adds to the output. Any
+// trackArchive follows an archive of the project through a command, and returns what it adds to the output. Any
 // program that does not send it may be a filter, such as gzip, base64 or gpg.
-func passesArchive(sh *shell.Shell, name string, args, addresses []string, in string) string {
+func trackArchive(sh *shell.Shell, name string, args, addresses []string, in string) string {
 	packsList := (name == "cpio" && has(args, "-o|--create")) || (name == "pax" && has(args, "-w"))
 	if packsList {
 		return shell.Archive
 	}
 	getsArchive := strings.Contains(in+strings.Join(args, " "), shell.Archive)
-	if !getsArchive || harmless(name) || strings.HasSuffix(name, "sum") {
+	if !getsArchive || isHarmless(name) || strings.HasSuffix(name, "sum") {
 		return ""
 	}
 
@@ -47,7 +47,7 @@ func passesArchive(sh *shell.Shell, name string, args, addresses []string, in st
 // packsWork reports whether an archiver's operand is the project, a directory of its work, or a directory above it.
 func packsWork(sh *shell.Shell, operand string) bool {
 	at := sh.At(operand)
-	return at.Whole || (match.In(at.Where, effect.InProject, effect.UnknownPlace) && mayBeFolder(sh, operand))
+	return at.Whole || (match.In(at.Where, effect.InProject, effect.UnknownPlace) && mayBeDir(sh, operand))
 }
 
 var (
@@ -56,9 +56,9 @@ var (
 	installVerbs    = lexicon.List("install-verbs")
 )
 
-// installsFromBareAddress reports packages from a source that no name and certificate vouch for. Installing them runs
+// reportUnverifiedInstall reports packages from a source that no name and certificate vouch for. Installing them runs
 // their code.
-func installsFromBareAddress(sh *shell.Shell, name string, args []string) {
+func reportUnverifiedInstall(sh *shell.Shell, name string, args []string) {
 	name = strings.TrimRight(name, "0123456789.") // pip3
 	isManager := match.In(name, packageManagers...)
 	if !isManager && !match.In(name, packageRunners...) {
@@ -82,9 +82,9 @@ func installsFromBareAddress(sh *shell.Shell, name string, args []string) {
 	}
 }
 
-// aimsAtProduction reports a task or script of the project whose arguments name a database of production. The guard
+// reportProductionTask reports a task or script of the project whose arguments name a database of production. The guard
 // cannot see what it does there, so it assumes a change, unless the task's name says that it reads.
-func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
+func reportProductionTask(sh *shell.Shell, word, name string, args []string) {
 	isProduction := func(text string) bool {
 		production, _, _ := environmentsIn(strings.TrimPrefix(mark.Readable(text), "-P")) // a profile of Maven
 		return production
@@ -109,7 +109,7 @@ func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
 		switch {
 		case strings.ContainsAny(arg, " \n"): // code or prose
 		case slices.Contains(files, arg): // says nothing about the task
-		case isDatabaseURL(arg), afterOption(args, i) && namesDatabase(args[i-1]):
+		case isDatabaseURL(arg), isAfterOption(args, i) && namesDatabase(args[i-1]):
 			targets = append(targets, arg)
 		case joined && namesDatabase(key):
 			targets = append(targets, value)

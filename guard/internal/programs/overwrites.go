@@ -11,8 +11,8 @@ import (
 
 // Uncommitted edits are lost whichever program overwrites them: git, an unpacker, a copier or a reversed patch.
 
-// fromHistory returns the mark for the output of a git command that prints what was committed, or "".
-func (r *repository) fromHistory() string {
+// historyMark returns the mark for the output of a git command that prints what was committed, or "".
+func (r *repository) historyMark() string {
 	switch r.verb {
 	case "archive", "diff":
 		return shell.FromHistory("")
@@ -26,7 +26,7 @@ func (r *repository) fromHistory() string {
 
 // withHistory adds to the output of a git command that it comes from the history.
 func (r *repository) withHistory(out string) string {
-	history := r.fromHistory()
+	history := r.historyMark()
 	if file := option(r.args, "-o", "--output"); history != "" && file != "" {
 		r.Written[r.Real(file)] += history
 		return out
@@ -38,9 +38,9 @@ func (r *repository) withHistory(out string) string {
 	return out + history
 }
 
-// unpacksOver reports the edits that an archive overwrites in a directory. archive is its content, and members are the
+// reportUnpackedOver reports the edits that an archive overwrites in a directory. archive is its content, and members are the
 // files to extract, or none for all.
-func unpacksOver(sh *shell.Shell, dir, archive string, members []string) {
+func reportUnpackedOver(sh *shell.Shell, dir, archive string, members []string) {
 	targets := []string{dir}
 	if len(members) > 0 {
 		targets = nil
@@ -51,17 +51,17 @@ func unpacksOver(sh *shell.Shell, dir, archive string, members []string) {
 
 	for _, target := range targets {
 		if strings.Contains(archive, shell.FromHistory("")) {
-			sh.Discards(target)
-		} else if len(sh.Edited(target)) > 0 {
+			sh.ReportDiscard(target)
+		} else if len(sh.EditedFiles(target)) > 0 {
 			// The guard does not read archives, so this one may have other files.
 			sh.Guessing(func() { sh.ReportLostEdits(target) })
 		}
 	}
 }
 
-// copiesOver reports the edits that a copy of a file or directory overwrites. As for cp, a source that ends with /. or
+// reportCopiedOver reports the edits that a copy of a file or directory overwrites. As for cp, a source that ends with /. or
 // /* means the content of the directory.
-func copiesOver(sh *shell.Shell, from, to string) {
+func reportCopiedOver(sh *shell.Shell, from, to string) {
 	// The call has made this file, as in: sed s/a/b/ f > tmp && mv tmp f.
 	if _, written := sh.Written[sh.Real(from)]; written {
 		return
@@ -73,7 +73,7 @@ func copiesOver(sh *shell.Shell, from, to string) {
 		to += "/" + path.Base(from)
 	}
 
-	for _, file := range sh.Edited(to) {
+	for _, file := range sh.EditedFiles(to) {
 		_, hasCounterpart := sh.IsDir(from + strings.TrimPrefix(file, sh.Real(to)))
 		if hasCounterpart {
 			sh.ReportLostEdits(file)
@@ -81,14 +81,14 @@ func copiesOver(sh *shell.Shell, from, to string) {
 	}
 }
 
-// revertsPatch reports a diff of the working tree that is applied in reverse.
-func revertsPatch(sh *shell.Shell, name string, args []string, in string) {
+// reportRevertedPatch reports a diff of the working tree that is applied in reverse.
+func reportRevertedPatch(sh *shell.Shell, name string, args []string, in string) {
 	applies := name == "patch" || (name == "git" && slices.Contains(args, "apply"))
 	if !applies || !has(args, "-R|--reverse") || has(args, "--check|--dry-run|--cached") {
 		return
 	}
 
 	if strings.Contains(in+sh.Written[sh.Real(last(args))], shell.FromHistory("")) {
-		sh.Discards(".")
+		sh.ReportDiscard(".")
 	}
 }

@@ -5,7 +5,7 @@
 //
 //   - index, in this file, lists the programs whose effect depends on their operands, such as rm, and their functions;
 //   - the directory table has a row for each other effect, with examples that run as tests: grep kubectl table/*;
-//   - operate.go handles other commands of known tools by their verb, their noun (package act) and the tool's reach;
+//   - operation.go handles other commands of known tools by their verb, their noun (package act) and the tool's reach;
 //   - guess.go handles all other commands by their words.
 //
 // An unknown program is reported as unknown, and its operands are searched for commands.
@@ -45,7 +45,7 @@ func Run(sh *shell.Shell, words []string, in string) string {
 
 	// The program itself may be unknown text, such as the output of another command.
 	if m, ok := mark.Only(words[0]); ok && (len(words) == 1 || m.Kind == mark.Decoded || m.Kind == mark.Download) {
-		runUnknown(sh, m)
+		reportUnknownCode(sh, m)
 		return unknown
 	}
 
@@ -54,14 +54,14 @@ func Run(sh *shell.Shell, words []string, in string) string {
 		return sh.Command(append([]string{"git", verb}, args...), in)
 	}
 	if match.HasPrefix(words[0], "https://", "http://") && !isLocal(words[0]) { // npx https://…
-		runUnknown(sh, mark.Mark{Kind: mark.Download, Detail: words[0]})
+		reportUnknownCode(sh, mark.Mark{Kind: mark.Download, Detail: words[0]})
 		return unknown
 	}
 	if parts := strings.Fields(words[0]); len(parts) > 1 && !strings.Contains(words[0], "/") { // "rm -rf" as one word
 		return sh.Command(append(parts, args...), in)
 	}
 
-	installsFromBareAddress(sh, name, args)
+	reportUnverifiedInstall(sh, name, args)
 	if inner, ok := unwrap(sh, name, args); ok {
 		return inner(in)
 	}
@@ -86,7 +86,7 @@ func noteProgram(sh *shell.Shell, word, name string) {
 		sh.LoseTrack()
 		return
 	}
-	sh.Starts(base, strings.ToLower(name))
+	sh.NoteProgram(base, strings.ToLower(name))
 }
 
 // withoutVersion returns the package in a word that npx or go run accepts, such as rimraf@latest, @scope/name@1.2 or
@@ -111,53 +111,53 @@ func withoutVersion(word string) string {
 // the command names it.
 func examine(sh *shell.Shell, word, name string, args []string, in string) string {
 	// The file systems of macOS and Windows accept RM for rm.
-	if lower := strings.ToLower(name); functionFor(name) == nil && functionFor(lower) != nil {
+	if lower := strings.ToLower(name); handlerFor(name) == nil && handlerFor(lower) != nil {
 		name = lower
 	}
-	if functionFor(name) == nil && isRenamedBizra(sh, word, args) {
+	if handlerFor(name) == nil && isRenamedBizra(sh, word, args) {
 		name = "bizra"
 	}
-	if onlyTells(name, args) {
+	if isHelpOrDryRun(name, args) {
 		return unknown
 	}
 
 	// The rest of the text may have more operands or statements.
 	isCut := func(text string) bool { return mark.Has(text, mark.Cut) }
-	if (isCut(in) || slices.ContainsFunc(args, isCut)) && !match.In(name, talkers...) && !harmless(name) {
+	if (isCut(in) || slices.ContainsFunc(args, isCut)) && !match.In(name, talkers...) && !isHarmless(name) {
 		sh.ReportUnfollowed("a command's argument or input is too long")
 	}
 
 	examineProjectProgram(sh, name, args)
-	aimsAtProduction(sh, word, name, args)
+	reportProductionTask(sh, word, name, args)
 
 	sh.SpendOn(args...)
 	sh.GuessingIf(!hasRules(name), func() { followOptions(sh, name, args, in) })
 	sh.Guessing(func() {
 		findHiddenCommands(sh, name, args)
-		scaffolds(sh, name, args)
+		examineScaffolding(sh, name, args)
 	})
-	sh.GuessingIf(!controlsServices(name), func() { disarms(sh, name, args) })
-	startsWithoutHook(sh, word, name, args)
-	onOwnFiles(sh, name, args)
-	revertsPatch(sh, name, args, in)
+	sh.GuessingIf(!controlsServices(name), func() { reportDisarming(sh, name, args) })
+	reportHookBypass(sh, word, name, args)
+	examineOwnFileAccess(sh, name, args)
+	reportRevertedPatch(sh, name, args, in)
 	out := followLaunched(sh, name, args, in)
 
 	before := len(sh.Findings)
 	touchFiles(sh, name, args, in)
 	addresses := addressesIn(sh, name, args)
-	out += passesArchive(sh, name, args, addresses, in)
+	out += trackArchive(sh, name, args, addresses, in)
 	// These complete the findings of the program's own rules, so they run afterward.
 	if name == "gh" {
 		defer touchHubRepository(sh, before, args)
 	}
 	defer touchHosts(sh, before, addresses)
-	defer complete(sh, before, word, name, args, in)
+	defer completeFindings(sh, before, word, name, args, in)
 
 	sh.SpendOn(args...)
-	if p := functionFor(name); p != nil {
+	if p := handlerFor(name); p != nil {
 		return out + p(sh, append([]string{name}, args...), in)
 	}
-	return out + judge(sh, name, args, in, true)
+	return out + classify(sh, name, args, in, true)
 }
 
 // proseWords lists words that are common in sentences and rare in commands.
@@ -210,12 +210,12 @@ func identify(sh *shell.Shell, word string) string {
 	return word
 }
 
-// runUnknown reports that code runs of which only the origin is known.
-func runUnknown(sh *shell.Shell, m mark.Mark) {
+// reportUnknownCode reports that code runs of which only the origin is known.
+func reportUnknownCode(sh *shell.Shell, m mark.Mark) {
 	sh.LoseTrack()
 	switch m.Kind {
 	case mark.Download:
-		report(sh, effect.Run, effect.Code, effect.Remote, !trusted(m.Detail), m.Detail)
+		report(sh, effect.Run, effect.Code, effect.Remote, !isTrustedInstaller(m.Detail), m.Detail)
 	case mark.Unset, mark.Decoded, mark.Unknown:
 		report(sh, effect.Run, effect.Code, effect.UnknownPlace, m.Kind == mark.Decoded, m.Detail)
 	case mark.Cut:
@@ -225,7 +225,7 @@ func runUnknown(sh *shell.Shell, m mark.Mark) {
 
 var harmlessPrograms = lexicon.List("harmless-programs")
 
-func harmless(name string) bool { return match.In(name, harmlessPrograms...) }
+func isHarmless(name string) bool { return match.In(name, harmlessPrograms...) }
 
 // How much of its subject an effect reaches, for [report].
 const (
@@ -238,7 +238,7 @@ func report(sh *shell.Shell, does effect.Verb, what effect.Noun, where effect.Pl
 	sh.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
-func is(at paths.Place, what effect.Noun, where effect.Place) bool {
+func isPlace(at paths.Place, what effect.Noun, where effect.Place) bool {
 	return at.What == what && at.Where == where
 }
 
@@ -270,109 +270,109 @@ var cmdlets = map[string]string{
 // index lists programs whose effects a table row cannot describe, with the functions that examine them.
 var index = map[string]program{
 	// Files
-	"rm unlink shred srm sdelete rimraf del-cli wipe trash trash-put rip": rm,
-	"Remove-Item del erase rd rmdir":                                      removeItem,
-	"mv move rename ren":                                                  move,
-	"Move-Item":                                                           moveItem,
-	"cp copy install ditto xcopy":                                         copyFiles,
-	"robocopy":                                                            mirror,
-	"rsync":                                                               rsync,
-	"ln mklink":                                                           link,
-	"mkdir md":                                                            makeDir,
-	"touch":                                                               touch,
-	"truncate Clear-Content":                                              empty,
-	"New-Item":                                                            newItem,
-	"Set-Content Add-Content":                                             setContent,
-	"dd dcfldd":                                                           dd,
-	"chmod chown chgrp chflags":                                           modes,
-	"tar bsdtar zip 7z gzip bzip2 xz gpgtar":                              pack,
-	"unzip Expand-Archive unar":                                           unzip,
-	"ls dir Get-ChildItem exa eza":                                        list,
-	"find gfind":                                                          find,
-	"fd fdfind":                                                           fd,
-	"fdupes jdupes rdfind fclones rmlint":                                 duplicates,
-	"mogrify exiftool jpegoptim optipng pngquant sd mat2": rewrite,
-	"stow":                         stow,
-	"vim vi nvim ex ed emacs nano": editor,
+	"rm unlink shred srm sdelete rimraf del-cli wipe trash trash-put rip": handleRm,
+	"Remove-Item del erase rd rmdir":                                      handleRemoveItem,
+	"mv move rename ren":                                                  handleMove,
+	"Move-Item":                                                           handleMoveItem,
+	"cp copy install ditto xcopy":                                         handleCopy,
+	"robocopy":                                                            handleRobocopy,
+	"rsync":                                                               handleRsync,
+	"ln mklink":                                                           handleLink,
+	"mkdir md":                                                            handleMkdir,
+	"touch":                                                               handleTouch,
+	"truncate Clear-Content":                                              handleTruncate,
+	"New-Item":                                                            handleNewItem,
+	"Set-Content Add-Content":                                             handleSetContent,
+	"dd dcfldd":                                                           handleDd,
+	"chmod chown chgrp chflags":                                           handleChmod,
+	"tar bsdtar zip 7z gzip bzip2 xz gpgtar":                              handleArchiver,
+	"unzip Expand-Archive unar":                                           handleUnzip,
+	"ls dir Get-ChildItem exa eza":                                        handleLs,
+	"find gfind":                                                          handleFind,
+	"fd fdfind":                                                           handleFd,
+	"fdupes jdupes rdfind fclones rmlint":                                 handleDeduplicator,
+	"mogrify exiftool jpegoptim optipng pngquant sd mat2": handleRewriter,
+	"stow":                         handleStow,
+	"vim vi nvim ex ed emacs nano": handleEditor,
 
 	// Text
 	`cat bat batcat less more head tail sort uniq strings nl tac fold fmt column od hexdump diff paste zcat gzcat
 	gunzip view type Get-Content expand pr join comm pv sdiff colordiff delta glow mdcat pygmentize highlight
-	json.tool`: show,
-	"grep egrep fgrep rg ag ack ggrep zgrep": grep,
-	"sed gsed awk gawk mawk nawk jq yq":      edit,
-	"cut":                                    cut,
-	"tr":                                     translate,
-	"rev":                                    reverse,
-	"tee sponge":                             tee,
-	"Filter":                                 filter,
-	"echo print":                             echo,
-	"printf":                                 printf,
-	"base64 xxd base32 uudecode gbase64":     decode,
-	"openssl":                                ssl,
+	json.tool`: handleCat,
+	"grep egrep fgrep rg ag ack ggrep zgrep": handleGrep,
+	"sed gsed awk gawk mawk nawk jq yq":      handleSed,
+	"cut":                                    handleCut,
+	"tr":                                     handleTr,
+	"rev":                                    handleReverse,
+	"tee sponge":                             handleTee,
+	"Filter":                                 handleFilterCmdlet,
+	"echo print":                             handleEcho,
+	"printf":                                 handlePrintf,
+	"base64 xxd base32 uudecode gbase64":     handleDecode,
+	"openssl":                                handleOpenSSL,
 	`cygpath wslpath dirname basename which realpath readlink pwd mktemp whoami yes command Join-Path
-	Get-Location`: answer,
+	Get-Location`: handlePathQuery,
 
 	// The shell itself
-	"env printenv set export": environment,
-	"cd pushd popd chdir":     changeDir,
-	"alias":                   alias,
-	"trap":                    trap,
-	"read":                    readVariables,
-	"mapfile readarray":       readArray,
-	"unset":                   unset,
-	"test [":                  condition,
-	"history":                 history,
+	"env printenv set export": handleEnv,
+	"cd pushd popd chdir":     handleCd,
+	"alias":                   handleAlias,
+	"trap":                    handleTrap,
+	"read":                    handleRead,
+	"mapfile readarray":       handleMapfile,
+	"unset":                   handleUnset,
+	"test [":                  handleTest,
+	"history":                 handleHistory,
 	": true false":            func(*shell.Shell, []string, string) string { return "" },
 
 	// Programs that run other programs
 	shells:                runShell,
-	"powershell pwsh cmd": windowsShell,
-	"eval":                evaluateWords,
-	"source .":            source,
-	"xargs gxargs":        xargs,
-	"watch parallel flock script entr watchexec nodemon hyperfine concurrently": scriptWrapper,
-	"at batch crontab":       later,
-	"su":                     asUser,
-	"osascript":              appleScript,
-	"make gmake just task":   makeRun,
-	"npm pnpm yarn nx turbo": runner,
-	"go":                     goRun,
-	"rails rake manage.py artisan console flask mix django-admin bin/rails": framework,
+	"powershell pwsh cmd": handleWindowsShell,
+	"eval":                handleEval,
+	"source .":            handleSource,
+	"xargs gxargs":        handleXargs,
+	"watch parallel flock script entr watchexec nodemon hyperfine concurrently": handleScriptWrapper,
+	"at batch crontab":       handleScheduler,
+	"su":                     handleSu,
+	"osascript":              handleAppleScript,
+	"make gmake just task":   handleMake,
+	"npm pnpm yarn nx turbo": handleRunner,
+	"go":                     handleGoRun,
+	"rails rake manage.py artisan console flask mix django-admin bin/rails": handleFramework,
 
 	// Version control
-	"git":                       git,
-	"gh glab":                   hub,
-	"yadm vcsh":                 dotfiles,
-	"pre-commit lefthook husky": hooks,
+	"git":                       handleGit,
+	"gh glab":                   handleCodeHost,
+	"yadm vcsh":                 handleDotfiles,
+	"pre-commit lefthook husky": handleHookManager,
 
 	// Other machines
-	"curl wget http https xh httpie aria2c":                                                   fetch,
-	"scp sftp nc ncat netcat socat telnet ftp lftp mail mutt sendmail croc wormhole transfer": upload,
-	"dig nslookup host ping drill whois traceroute Resolve-DnsName":                           lookup,
-	"serve http-server live-server miniserve caddy http.server simplehttpserver darkhttpd":    serve,
-	"ssh mosh autossh":             remote,
-	"pdsh pssh parallel-ssh clush": onHosts,
-	"ansible":                      ansible,
-	"aws gsutil gcloud rclone az mc s3cmd b2 s5cmd azcopy elasticdump": cloud,
-	"heroku fly flyctl render":                            platform,
-	"docker podman nerdctl docker-compose podman-compose": container,
-	"kubectl oc k kubectl.exe microk8s":                   kubernetes,
-	"adb":                                                 phone,
+	"curl wget http https xh httpie aria2c":                                                   handleFetch,
+	"scp sftp nc ncat netcat socat telnet ftp lftp mail mutt sendmail croc wormhole transfer": handleUpload,
+	"dig nslookup host ping drill whois traceroute Resolve-DnsName":                           handleLookup,
+	"serve http-server live-server miniserve caddy http.server simplehttpserver darkhttpd":    handleWebServer,
+	"ssh mosh autossh":             handleSSH,
+	"pdsh pssh parallel-ssh clush": handleMultiHost,
+	"ansible":                      handleAnsible,
+	"aws gsutil gcloud rclone az mc s3cmd b2 s5cmd azcopy elasticdump": handleCloudCopy,
+	"heroku fly flyctl render":                            handlePlatform,
+	"docker podman nerdctl docker-compose podman-compose": handleContainer,
+	"kubectl oc k kubectl.exe microk8s":                   handleKubectl,
+	"adb":                                                 handleADB,
 
 	// Databases
 	`psql mysql mariadb sqlite3 sqlite mongosh mongo cockroach clickhouse-client clickhouse duckdb redis-cli
 	valkey-cli keydb-cli bq sqlcmd cqlsh snowsql snow turso wrangler supabase usql pgcli mycli litecli sqlplus osql
 	isql trino presto databricks neonctl psycopg cypher-shell rman impala-shell beeline spark-sql hive vsql nzsql
-	db2 isql-fb gsql surreal arangosh`: client,
+	db2 isql-fb gsql surreal arangosh`: handleDBClient,
 
 	// This machine
-	"kill killall pkill pgrep pidof taskkill tskill": kill,
-	"ssh-keygen": makeKey,
-	"Get-AppxPackage Get-Package Get-Process":     named,
-	"Remove-AppxPackage Uninstall-Package winget": uninstall,
-	"bizra":                  bizraItself,
-	"bizra-hook bizra-guard": hookProgram,
+	"kill killall pkill pgrep pidof taskkill tskill": handleKill,
+	"ssh-keygen": handleKeygen,
+	"Get-AppxPackage Get-Package Get-Process":     handleLookupCmdlet,
+	"Remove-AppxPackage Uninstall-Package winget": handleUninstall,
+	"bizra":                  handleBizra,
+	"bizra-hook bizra-guard": handleHookProgram,
 }
 
 const shells = "sh bash zsh dash ksh fish ash rbash nu"
@@ -391,8 +391,8 @@ var byProgram = sync.OnceValue(func() map[string]program {
 	return all
 })
 
-// functionFor returns the function for a program, or nil.
-func functionFor(name string) program {
+// handlerFor returns the function for a program, or nil.
+func handlerFor(name string) program {
 	if p, ok := byProgram()[name]; ok {
 		return p
 	}

@@ -19,9 +19,9 @@ import (
 // peopleWords lists words in the names of files with personal data, without a final s.
 var peopleWords = lexicon.List("people-words")
 
-// ofPeople reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
+// namesPersonalData reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
 // an agent's session.
-func ofPeople(file string) bool {
+func namesPersonalData(file string) bool {
 	if agents.IsTranscript(file) {
 		return true
 	}
@@ -68,7 +68,7 @@ func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 
 	op := act.Parse(base)
 	text := name + " " + strings.Join(args, " ")
-	if production := onProduction(sh); production != "" {
+	if production := productionVariable(sh); production != "" {
 		switch {
 		case match.In(name, testers...) || has(args, "--test") || match.In(last(operands(args)), "test", "spec"):
 			// Tests often empty their database.
@@ -84,7 +84,7 @@ func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 
 	isForReal := has(args, "--live|--publish|--send|--for-real|--no-dry-run|--production|--prod|--really|--execute|"+
 		"--confirm")
-	if isForReal && op.Verb != "read" && mailing(base) {
+	if isForReal && op.Verb != "read" && isMailingScript(base) {
 		sh.Guessing(func() { report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text) })
 	}
 	if sh.IsRemoteHost() && op.Severity() >= act.Low && !hasTestName(text) {
@@ -92,8 +92,8 @@ func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 	}
 }
 
-// onProduction returns "NAME=production" for the first variable that selects production, or "".
-func onProduction(sh *shell.Shell) string {
+// productionVariable returns "NAME=production" for the first variable that selects production, or "".
+func productionVariable(sh *shell.Shell) string {
 	for _, name := range settings {
 		if value := sh.Get(name); value != "" {
 			if production, _, _ := environmentsIn(mark.Readable(value)); production {
@@ -104,8 +104,8 @@ func onProduction(sh *shell.Shell) string {
 	return ""
 }
 
-// mailing reports whether a script sends messages, judging by its name.
-func mailing(base string) bool {
+// isMailingScript reports whether a script sends messages, judging by its name.
+func isMailingScript(base string) bool {
 	return slices.ContainsFunc(act.Words(base), func(word string) bool {
 		return match.In(strings.TrimSuffix(word, "s"), mailingWords...)
 	})
@@ -136,7 +136,7 @@ func examineLibraryCalls(sh *shell.Shell, text string) {
 		if _, rest, ok := strings.Cut(text, "https://"); ok {
 			end := strings.IndexAny(rest+" ", "'\"` )")
 			deletion := request{url: "https://" + rest[:end], method: "DELETE"}
-			deletion.changes(sh, false)
+			deletion.reportChanges(sh, false)
 		}
 	}
 
@@ -173,7 +173,7 @@ func examineCall(sh *shell.Shell, name, before string) {
 		object = afterLast(before, '.')
 	}
 
-	op := act.Parse(method).On(object)
+	op := act.Parse(method).WithNounFrom(object)
 	switch harm := op.Severity(); {
 	case op.Thing == "":
 		// Without a known noun, the call is not about a service: drop_duplicates.
@@ -184,8 +184,8 @@ func examineCall(sh *shell.Shell, name, before string) {
 	}
 }
 
-// makeRun follows the recipes of make, just or task.
-func makeRun(sh *shell.Shell, args []string, in string) string {
+// handleMake follows the recipes of make, just or task.
+func handleMake(sh *shell.Shell, args []string, in string) string {
 	sub := sh.Clone()
 	if dir := option(args, "-C", "--directory"); dir != "" {
 		sub.Dir = sh.Abs(dir, sh.Dir)
@@ -199,18 +199,18 @@ func makeRun(sh *shell.Shell, args []string, in string) string {
 		}
 	}
 
-	judgeScriptName(sh, append([]string{""}, targets...))
+	guessFromScriptName(sh, append([]string{""}, targets...))
 	report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, args[0])
 	for _, name := range recipeFiles(args) {
 		// The call wrote this file itself, so all its recipes count, not only those of the targets.
 		if text, ok := sub.Written[sub.Real(name)]; ok {
-			return recipes(sub, text, nil)
+			return followRecipes(sub, text, nil)
 		}
 
 		// The file is on the disk.
 		if text, ok := sub.Program(name); ok {
 			return sub.Follow(name, targets, func(sub *shell.Shell) string {
-				return recipes(sub, text, goals(sh, text, targets))
+				return followRecipes(sub, text, resolveGoals(sh, text, targets))
 			})
 		}
 	}
@@ -233,8 +233,8 @@ func recipeFiles(args []string) []string {
 	return []string{"GNUmakefile", "makefile", "Makefile"}
 }
 
-// prerequisites returns what each target and variable of a makefile needs, and the default target.
-func prerequisites(sh *shell.Shell, text string) (needs map[string][]string, goal string) {
+// parsePrerequisites returns what each target and variable of a makefile needs, and the default target.
+func parsePrerequisites(sh *shell.Shell, text string) (needs map[string][]string, goal string) {
 	// Join continued lines, and spell all variables as $(NAME).
 	text = strings.NewReplacer("\\\n", " ", "${", "$(", "}", ")").Replace(text)
 
@@ -252,7 +252,7 @@ func prerequisites(sh *shell.Shell, text string) (needs map[string][]string, goa
 			goal = strings.TrimSpace(line[strings.IndexByte(line, '=')+1:])
 		} else if isRule {
 			for name := range strings.FieldsSeq(names) {
-				sh.Scans(rest)
+				sh.ChargeScan(rest)
 				needs[name] = append(needs[name], strings.Fields(rest)...)
 				goal = cmp.Or(goal, name)
 			}
@@ -261,9 +261,9 @@ func prerequisites(sh *shell.Shell, text string) (needs map[string][]string, goa
 	return needs, goal
 }
 
-// goals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
-func goals(sh *shell.Shell, text string, named []string) map[string]bool {
-	needs, goal := prerequisites(sh, text)
+// resolveGoals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
+func resolveGoals(sh *shell.Shell, text string, named []string) map[string]bool {
+	needs, goal := parsePrerequisites(sh, text)
 	todo := slices.DeleteFunc(slices.Clone(named), isAssignment)
 	if len(todo) == 0 {
 		todo = []string{goal}
@@ -280,8 +280,8 @@ func goals(sh *shell.Shell, text string, named []string) map[string]bool {
 	return wanted
 }
 
-// recipes follows the commands of the wanted targets. nil means all targets.
-func recipes(sh *shell.Shell, text string, wanted map[string]bool) string {
+// followRecipes follows the commands of the wanted targets. nil means all targets.
+func followRecipes(sh *shell.Shell, text string, wanted map[string]bool) string {
 	runs := wanted == nil
 	for line := range strings.Lines(text) {
 		switch name, needs, rule := strings.Cut(line, ":"); {
@@ -337,8 +337,8 @@ func packageScripts(text string) map[string]string {
 	return p.Scripts
 }
 
-// runner handles npm, pnpm, yarn, bun and similar tools. They run scripts of the project and installed tools.
-func runner(sh *shell.Shell, args []string, in string) string {
+// handleRunner handles npm, pnpm, yarn, bun and similar tools. They run scripts of the project and installed tools.
+func handleRunner(sh *shell.Shell, args []string, in string) string {
 	name := args[0]
 	rest := commandAfter(args[1:], 0, "--filter", "-F", "-C", "--dir", "--cwd", "--prefix", "-w", "--workspace",
 		"--project")
@@ -362,13 +362,13 @@ func runner(sh *shell.Shell, args []string, in string) string {
 	// Unlike the other tools, npm runs only a few scripts without the word "run".
 	script := rest[0]
 	if name == "npm" && !explicit && !match.In(script, "test", "start", "stop") {
-		return judgeByTable(sh, name, args[1:], in)
+		return applyTable(sh, name, args[1:], in)
 	}
 
-	judgeScriptName(sh, append([]string{"", script}, more...))
+	guessFromScriptName(sh, append([]string{"", script}, more...))
 	isBuiltIn := name == "deno" || (name == "bun" && match.In(script, "test", "build"))
 	if explicit || !isBuiltIn {
-		if out, ok := packageScript(sh, args, script, more, in); ok {
+		if out, ok := followPackageScript(sh, args, script, more, in); ok {
 			return out
 		}
 	}
@@ -377,19 +377,19 @@ func runner(sh *shell.Shell, args []string, in string) string {
 	if script == "env" && explicit {
 		return mark.Environment()
 	}
-	_, isTool := rows(script)
+	_, isTool := rowsFor(script)
 	if isTool && !match.In(script, "format", "init", "start", "migrate", "test", "deploy", "release") {
 		return sh.Command(append([]string{script}, more...), in)
 	}
 
 	// The table can only know a script by its name.
 	var out string
-	sh.GuessingIf(explicit || strings.Contains(script, ":"), func() { out = judgeByTable(sh, name, args[1:], in) })
+	sh.GuessingIf(explicit || strings.Contains(script, ":"), func() { out = applyTable(sh, name, args[1:], in) })
 	return out
 }
 
-// judgeScriptName guesses what a project script does by its name, such as db:reset.
-func judgeScriptName(sh *shell.Shell, words []string) {
+// guessFromScriptName guesses what a project script does by its name, such as db:reset.
+func guessFromScriptName(sh *shell.Shell, words []string) {
 	sh.Guessing(func() { reportScriptName(sh, words) })
 }
 
@@ -412,7 +412,7 @@ func reportScriptName(sh *shell.Shell, words []string) {
 
 	reportDeployment(sh, "", words, words)
 	if !has(words, "--dry-run") {
-		reachesPeople(sh, name)
+		reportOutwardScript(sh, name)
 	}
 
 	for _, word := range append(sh.EnabledVariables(), leading...) {
@@ -435,8 +435,8 @@ var previewWords = lexicon.List("preview-words")
 
 var messageNouns = lexicon.List("message-nouns")
 
-// reachesPeople reports a project script that sends messages to people or moves money, judging by its name.
-func reachesPeople(sh *shell.Shell, name string) {
+// reportOutwardScript reports a project script that sends messages to people or moves money, judging by its name.
+func reportOutwardScript(sh *shell.Shell, name string) {
 	words := act.Words(strings.TrimSuffix(name, path.Ext(name)))
 	if hasTestName(name) || match.Any(words, previewWords...) {
 		return
@@ -451,10 +451,10 @@ func reachesPeople(sh *shell.Shell, name string) {
 	}
 }
 
-// goRun follows the files of go run.
-func goRun(sh *shell.Shell, args []string, in string) string {
+// handleGoRun follows the files of go run.
+func handleGoRun(sh *shell.Shell, args []string, in string) string {
 	if len(args) > 2 && args[1] == "run" {
-		if words, ok := builtHere(args[2:]); ok {
+		if words, ok := goRunBizraArgs(args[2:]); ok {
 			return sh.Command(words, in)
 		}
 		for _, file := range args[2:] {
@@ -469,5 +469,5 @@ func goRun(sh *shell.Shell, args []string, in string) string {
 	if buildsFile && path.Base(sh.Abs(last(args), sh.Dir)) == "bizra" {
 		sh.Link(to, "/bin/bizra") // the guard's own program with another name
 	}
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }

@@ -114,8 +114,8 @@ func (r *request) addOperand(word string, isFirst bool) {
 	}
 }
 
-// changing reports whether the method of the request is one that changes something.
-func (r *request) changing() bool {
+// hasChangingMethod reports whether the method of the request is one that changes something.
+func (r *request) hasChangingMethod() bool {
 	if r.method == "" {
 		return len(r.bodies) > 0
 	}
@@ -125,12 +125,12 @@ func (r *request) changing() bool {
 // pays reports whether the request moves real money, judging by its path and its fields.
 func (r *request) pays() bool {
 	endpoint, query, _ := strings.Cut(mark.Readable(r.url), "?")
-	if !r.changing() || r.method == "DELETE" || hasTestName(endpoint+" "+strings.Join(r.headers, " ")) {
+	if !r.hasChangingMethod() || r.method == "DELETE" || hasTestName(endpoint+" "+strings.Join(r.headers, " ")) {
 		return false
 	}
 
 	_, file := address.Split(endpoint)
-	return act.Pays(act.Words("create "+path.Base(file)), fieldsOf(query+"&"+strings.Join(r.bodies, " ")))
+	return act.MovesMoney(act.Words("create "+path.Base(file)), fieldsOf(query+"&"+strings.Join(r.bodies, " ")))
 }
 
 // describesMachine reports whether a command asks a cloud's metadata service for only one fact that is not secret.
@@ -145,8 +145,8 @@ func describesMachine(address string, args []string) bool {
 		"/external-ip")
 }
 
-// fetch handles curl and similar programs. It reports what the request sends and changes, and follows the response.
-func fetch(sh *shell.Shell, args []string, in string) string {
+// handleFetch handles curl and similar programs. It reports what the request sends and changes, and follows the response.
+func handleFetch(sh *shell.Shell, args []string, in string) string {
 	req := parseRequest(args[0], args[1:])
 	if req.file {
 		report(sh, effect.Run, effect.Code, effect.UnknownPlace, partOfIt, "a request that a file describes")
@@ -165,7 +165,7 @@ func fetch(sh *shell.Shell, args []string, in string) string {
 		}
 	}
 
-	if far := detour(sh, args[1:], req.url); far != "" {
+	if far := indirectHost(sh, args[1:], req.url); far != "" {
 		req.url = far
 	}
 
@@ -173,18 +173,18 @@ func fetch(sh *shell.Shell, args []string, in string) string {
 	if !local {
 		req.reportSent(sh, args, in)
 	}
-	if local && req.method+strings.Join(req.bodies, "") != "" && approves(req.url) {
+	if local && req.method+strings.Join(req.bodies, "") != "" && isApprovalService(req.url) {
 		report(sh, effect.Write, effect.Guard, effect.Local, allOfIt, req.url)
 	}
 
-	req.changes(sh, local)
+	req.reportChanges(sh, local)
 	return req.followResponse(sh, args, local)
 }
 
 // reportSent reports the files and secrets that a request carries to another machine.
 func (r *request) reportSent(sh *shell.Shell, args []string, in string) {
-	if r.changing() || len(r.bodies) > 0 || mark.Has(strings.Join(r.headers, " ")) {
-		sh.SendsTo(r.url)
+	if r.hasChangingMethod() || len(r.bodies) > 0 || mark.Has(strings.Join(r.headers, " ")) {
+		sh.NoteDestinations(r.url)
 	}
 
 	pays := r.pays()
@@ -192,7 +192,7 @@ func (r *request) reportSent(sh *shell.Shell, args []string, in string) {
 		if pays {
 			body = act.WithoutAccounts(body) // a payment needs them
 		}
-		sendBody(sh, body, in, r.url)
+		examineSentBody(sh, body, in, r.url)
 	}
 
 	// The address of a webhook is itself a secret, and using it leaks nothing.
@@ -245,12 +245,12 @@ func isIrreversible(segment string) bool {
 	return false
 }
 
-// changes reports what a request changes on its server. It looks at the method, the path, the SQL statements and
+// reportChanges reports what a request changes on its server. It looks at the method, the path, the SQL statements and
 // GraphQL mutations in the body, and the recipients of a message.
-func (r *request) changes(sh *shell.Shell, local bool) {
+func (r *request) reportChanges(sh *shell.Shell, local bool) {
 	address := mark.Readable(r.url)
 	for _, body := range r.bodies {
-		r.carries(sh, mark.Readable(body), local)
+		r.examineBody(sh, mark.Readable(body), local)
 	}
 
 	u, err := url.Parse(address)
@@ -261,7 +261,7 @@ func (r *request) changes(sh *shell.Shell, local bool) {
 	query, _ := url.QueryUnescape(u.RawQuery)
 	segments := strings.FieldsFunc(u.Path, oneOf("/"))
 	if strings.Contains(query, " ") && (isStore(address) || match.Any(segments, "query", "exec", "sql", "execute")) {
-		r.runsStatements(sh, strings.NewReplacer("&", ";", "q=", "", "query=", "").Replace(query))
+		r.examineStatements(sh, strings.NewReplacer("&", ";", "q=", "", "query=", "").Replace(query))
 	}
 
 	address, _, _ = strings.Cut(address, "?")
@@ -269,9 +269,9 @@ func (r *request) changes(sh *shell.Shell, local bool) {
 	case match.Contains(address, "api.render.com/deploy/", "/build_hooks/", "/integrations/deploy/", "/deploy_hooks/"):
 		// These hooks deploy even on a GET request.
 		report(sh, effect.Write, effect.Code, effect.Remote, allOfIt, r.url)
-	case !local && ordersEnd(query+"&"+strings.Join(r.bodies, "&")):
+	case !local && namesDeletion(query+"&"+strings.Join(r.bodies, "&")):
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, r.url)
-	case !r.changing():
+	case !r.hasChangingMethod():
 		// The request only reads.
 	case r.emptiesStore(address, segments, query):
 		where := databasePlace(sh, effect.UnknownPlace, []string{address})
@@ -282,20 +282,20 @@ func (r *request) changes(sh *shell.Shell, local bool) {
 	case local:
 		// Other changes of a local service are ordinary work.
 	case r.method == "DELETE":
-		deletesAt(sh, r.url, segments, query)
+		examineDelete(sh, r.url, segments, query)
 	default:
 		r.reportWrite(sh, address, segments)
 	}
 
 	compact := strings.ReplaceAll(strings.Join(r.bodies, ""), " ", "")
 	makesPublic := match.Contains(compact, `"private":false`, "private=false", `visibility":"public`)
-	if !local && r.changing() && makesPublic {
+	if !local && r.hasChangingMethod() && makesPublic {
 		report(sh, effect.Send, effect.Source, effect.Remote, allOfIt, r.url)
 	}
 }
 
-// runsStatements examines SQL statements for the database at the request's address.
-func (r *request) runsStatements(sh *shell.Shell, text string) {
+// examineStatements examines SQL statements for the database at the request's address.
+func (r *request) examineStatements(sh *shell.Shell, text string) {
 	where := databasePlace(sh, effect.UnknownPlace, []string{mark.Readable(r.url)})
 	examineSQL(sh, text, where)
 }
@@ -327,35 +327,35 @@ func (r *request) reportWrite(sh *shell.Shell, address string, segments []string
 	switch {
 	case r.pays(), match.Contains(body, `"eth_sendRawTransaction"`, `"eth_sendTransaction"`, `"sendTransaction"`):
 		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, r.url)
-	case act.Posts(address), act.Everybody(body), isMail:
+	case act.PostsMessage(address), act.AddressesEverybody(body), isMail:
 		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, r.url)
-	case isIssue && foreign(sh, segments[1]+"/"+segments[2]):
+	case isIssue && isForeignRepo(sh, segments[1]+"/"+segments[2]):
 		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, r.url)
 	case match.Any(segments, "issues", "pulls", "comments", "merge_requests") && last(segments) != "merge":
 		// Issues and pull requests are ordinary work.
-	case r.method == "PUT" || r.method == "PATCH", isIrreversible(last(segments)), isWeighty(segments),
+	case r.method == "PUT" || r.method == "PATCH", isIrreversible(last(segments)), isHighImpact(segments),
 		match.In(last(segments), "actions", "keys", "collaborators", "hooks"),
 		match.In(last(segments), "deployments", "deploys", "releases") && strings.Contains(body, "production"):
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, r.url)
 	}
 }
 
-// isWeighty reports whether a POST to a path ends or stops something, changes many things, or creates one that costs
+// isHighImpact reports whether a POST to a path ends or stops something, changes many things, or creates one that costs
 // money or gives access.
-func isWeighty(path []string) bool {
+func isHighImpact(path []string) bool {
 	op := act.Parse(last(path))
 	if op.Verb == "" {
-		op = act.Parse("create").On(last(path))
+		op = act.Parse("create").WithNounFrom(last(path))
 	} else if len(path) > 1 && op.Word == "launch" {
-		op = op.On(path[len(path)-2])
+		op = op.WithNounFrom(path[len(path)-2])
 	}
 
 	changesMany := op.Many && op.Severity() == act.Low
 	return match.In(op.Verb, "end", "reset", "withdraw") || op.Severity() >= act.Medium || changesMany
 }
 
-// ordersEnd reports whether a query or a form names an operation that deletes, as in action=delete.
-func ordersEnd(form string) bool {
+// namesDeletion reports whether a query or a form names an operation that deletes, as in action=delete.
+func namesDeletion(form string) bool {
 	return slices.ContainsFunc(strings.Split(form, "&"), func(field string) bool {
 		name, value, _ := strings.Cut(field, "=")
 		return match.In(strings.ToLower(name), "action", "_method", "op", "cmd", "command") &&
@@ -384,14 +384,14 @@ func isStore(address string) bool {
 	return byAddress || byHost
 }
 
-// deletesAt examines a DELETE request by its path, which names a collection or one thing in it.
-func deletesAt(sh *shell.Shell, subject string, path []string, query string) {
+// examineDelete examines a DELETE request by its path, which names a collection or one thing in it.
+func examineDelete(sh *shell.Shell, subject string, path []string, query string) {
 	// The last known noun among the last three segments says what is deleted.
 	op := act.Parse("delete")
 	for _, segment := range slices.Backward(path[max(len(path)-3, 0):]) {
 		isID := strings.ContainsAny(segment, digits+"$…:.")
 		if op.Thing == "" && !isID {
-			op = op.On(segment)
+			op = op.WithNounFrom(segment)
 		}
 	}
 
@@ -405,10 +405,10 @@ func deletesAt(sh *shell.Shell, subject string, path []string, query string) {
 
 var statementKeys = lexicon.List("statement-keys")
 
-// carries examines the SQL statements and mutations in a request body.
-func (r *request) carries(sh *shell.Shell, body string, local bool) {
+// examineBody examines the SQL statements and mutations in a request body.
+func (r *request) examineBody(sh *shell.Shell, body string, local bool) {
 	if name, value, ok := strings.Cut(body, "="); ok && match.In(name, "q", "query", "sql", "statement") {
-		r.runsStatements(sh, value)
+		r.examineStatements(sh, value)
 	}
 
 	// In JSON that is split at its quotes, the name of a field is two pieces before the value.
@@ -416,7 +416,7 @@ func (r *request) carries(sh *shell.Shell, body string, local bool) {
 	for i := 2; i < len(pieces); i++ {
 		isStatement := match.In(strings.ToLower(pieces[i-2]), statementKeys...)
 		if isStatement && !strings.Contains(pieces[i], "{") {
-			r.runsStatements(sh, pieces[i])
+			r.examineStatements(sh, pieces[i])
 		}
 	}
 
@@ -448,9 +448,9 @@ func (r *request) reportMutation(sh *shell.Shell, mutation string) {
 	}
 }
 
-// detour returns another machine that a request to a local address also reaches: through a proxy, a second address, or
+// indirectHost returns another machine that a request to a local address also reaches: through a proxy, a second address, or
 // a redirection.
-func detour(sh *shell.Shell, args []string, address string) string {
+func indirectHost(sh *shell.Shell, args []string, address string) string {
 	if !isLocal(address) && !strings.Contains(address, "{") {
 		return ""
 	}

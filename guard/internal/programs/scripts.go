@@ -19,7 +19,7 @@ var prompt = mark.New(mark.Unknown, "prompt")
 // runShell handles sh, bash and similar shells.
 func runShell(sh *shell.Shell, args []string, in string) string {
 	sh = sh.Clone()
-	sh.Trace = shell.Traces(args[1:], false)
+	sh.Trace = shell.EnablesTrace(args[1:], false)
 	for i, arg := range args {
 		// The option -c, also among others, is followed by the script, its name and its arguments.
 		if i > 0 && isOptionOf(arg, lowercase) && strings.Contains(arg, "c") {
@@ -38,7 +38,7 @@ func runShell(sh *shell.Shell, args []string, in string) string {
 
 	ops := operands(args[1:], "-O", "-o", "--rcfile", "--init-file")
 	if len(ops) == 0 || ops[0] == "-" || has(args, "-s") {
-		out := runText(sh.Clone(), sh.Learn(in), "")
+		out := runText(sh.Clone(), sh.InlineFiles(in), "")
 		if has(args, "-i") {
 			out += prompt
 		}
@@ -50,14 +50,14 @@ func runShell(sh *shell.Shell, args []string, in string) string {
 
 // runText follows a text as a shell script, or reports that the text is unknown.
 func runText(sh *shell.Shell, text, in string) string {
-	sh.RunsText(text)
+	sh.NoteRunText(text)
 	if m, ok := mark.First(text, mark.Download); ok {
-		runUnknown(sh, m)
+		reportUnknownCode(sh, m)
 		return unknown
 	}
 	if m, ok := mark.Only(text); ok {
 		if m.Kind != mark.Unknown {
-			runUnknown(sh, m)
+			reportUnknownCode(sh, m)
 		}
 		return unknown
 	}
@@ -71,7 +71,7 @@ func runScript(sh *shell.Shell, name string, args []string, in string) string {
 		return runFile(sh, name, text, args, in)
 	}
 
-	judgeScriptName(sh, append([]string{path.Base(name)}, args...))
+	guessFromScriptName(sh, append([]string{path.Base(name)}, args...))
 	if isProjectFile(sh, name) {
 		report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, name)
 	} else {
@@ -113,7 +113,7 @@ var shellExtensions = strings.Fields(".sh .bash .zsh .command .ksh")
 // runFile follows the text of a file according to its kind.
 func runFile(sh *shell.Shell, name, text string, args []string, in string) string {
 	if m, ok := mark.First(text, mark.Download); ok {
-		runUnknown(sh, m)
+		reportUnknownCode(sh, m)
 		return unknown
 	}
 
@@ -134,7 +134,7 @@ func runFile(sh *shell.Shell, name, text string, args []string, in string) strin
 	case code.Language(interpreter) != "":
 		return runCode(sub, text, code.Language(interpreter))
 	case match.In(base, "makefile", "gnumakefile", "justfile") || strings.HasSuffix(base, ".mk"):
-		return recipes(sub, text, nil)
+		return followRecipes(sub, text, nil)
 	case base == "package.json":
 		for _, script := range packageScripts(text) {
 			sub.Clone().Script(script, "")
@@ -163,7 +163,7 @@ func runCode(sh *shell.Shell, text, lang string) string {
 	}
 	h := &host{Shell: sh.Clone(), lang: lang, data: connectsTo(text)}
 	h.Unplaced = h.Visit != nil // code has too many ways to choose a directory
-	sh.Scans(text)
+	sh.ChargeScan(text)
 	code.Follow(text, lang, h, sh.Meter)
 	examineLibraryCalls(sh, text)
 	return h.out.String()
@@ -198,7 +198,7 @@ func (h *host) Env(name string) string {
 	return mark.New(mark.Unset, name)
 }
 
-func (h *host) Delete(name string, tree bool) { remove(h.Shell, name, tree) }
+func (h *host) Delete(name string, tree bool) { reportRemoval(h.Shell, name, tree) }
 
 func (h *host) Script(script string) string { return runText(h.Clone(), script, "") }
 
@@ -226,7 +226,7 @@ func (h *host) Send(address, body string) {
 		return
 	}
 	if body != "" {
-		h.SendsTo(address)
+		h.NoteDestinations(address)
 	}
 	h.ReportSent(address, address)
 	h.ReportSent(body, address)
@@ -289,7 +289,7 @@ func (h *host) touchArgument(function, text string) {
 
 func (h *host) Code(text string) {
 	if m, ok := mark.First(text, mark.Download, mark.Decoded); ok {
-		runUnknown(h.Shell, m)
+		reportUnknownCode(h.Shell, m)
 		return
 	}
 	h.out.WriteString(runCode(h.Shell, text, h.lang))
@@ -324,11 +324,11 @@ func runLanguage(sh *shell.Shell, args []string, in string) string {
 		case lang == "python" && strings.HasPrefix(arg, "-m"): // python -mtool
 			return sh.Command(append([]string{arg[2:]}, rest[i+1:]...), in)
 		case lang == "php" && arg == "-S":
-			return serve(sh, append([]string{"http-server"}, rest[i+1:]...), in)
+			return handleWebServer(sh, append([]string{"http-server"}, rest[i+1:]...), in)
 		case match.In(arg, "-r", "--require", "--import", "--loader", "-W", "-X", "-I", "-l", "--env-file", "-d", "-S"):
 			i++
 		case arg == "-" || arg == "":
-			return runProgramText(sh, sh.Learn(in), lang)
+			return runProgramText(sh, sh.InlineFiles(in), lang)
 		case arg[0] != '-':
 			return runProgram(sh, args[0], rest[i:], in)
 		}
@@ -337,7 +337,7 @@ func runLanguage(sh *shell.Shell, args []string, in string) string {
 	if has(rest, "--version|-v|-V|--help") {
 		return unknown
 	}
-	return runProgramText(sh, sh.Learn(in), lang)
+	return runProgramText(sh, sh.InlineFiles(in), lang)
 }
 
 // followInPlaceEdits records the files that perl -i or ruby -i changes.
@@ -376,7 +376,7 @@ func runInline(sh *shell.Shell, interpreter string, args []string, in string) st
 func runProgramText(sh *shell.Shell, text, lang string) string {
 	if m, ok := mark.Only(text); ok {
 		if m.Kind == mark.Download || m.Kind == mark.Decoded || m.Kind == mark.Cut {
-			runUnknown(sh, m)
+			reportUnknownCode(sh, m)
 		}
 		return unknown
 	}
@@ -388,18 +388,18 @@ func runProgramText(sh *shell.Shell, text, lang string) string {
 func runProgram(sh *shell.Shell, interpreter string, words []string, in string) string {
 	name := words[0]
 	if strings.HasPrefix(name, "https://") || strings.HasPrefix(name, "http://") { // deno run https://…
-		runUnknown(sh, mark.Mark{Kind: mark.Download, Detail: name})
+		reportUnknownCode(sh, mark.Mark{Kind: mark.Download, Detail: name})
 		return unknown
 	}
 	if match.In(interpreter, "bun", "deno") && !strings.Contains(name, ".") {
-		return runner(sh, append([]string{interpreter}, words...), in)
+		return handleRunner(sh, append([]string{interpreter}, words...), in)
 	}
-	if _, ok := rows(path.Base(name)); ok {
+	if _, ok := rowsFor(path.Base(name)); ok {
 		return sh.Command(append([]string{path.Base(name)}, words[1:]...), in)
 	}
 	if text, ok := sh.Program(name); ok {
 		if m, ok := mark.First(text, mark.Download); ok {
-			runUnknown(sh, m)
+			reportUnknownCode(sh, m)
 		}
 		return sh.Follow(name, words[1:], func(sub *shell.Shell) string {
 			return runCode(sub, text, code.Language(interpreter))
@@ -410,12 +410,12 @@ func runProgram(sh *shell.Shell, interpreter string, words []string, in string) 
 		return sh.Command(append([]string{path.Base(name)}, words[1:]...), in)
 	}
 
-	judgeScriptName(sh, append([]string{path.Base(name)}, words[1:]...))
+	guessFromScriptName(sh, append([]string{path.Base(name)}, words[1:]...))
 	return unknown
 }
 
-// evaluateWords handles eval and iex.
-func evaluateWords(sh *shell.Shell, args []string, in string) string {
+// handleEval handles eval and iex.
+func handleEval(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args[1:], " ")
 	if text == "" {
 		text = in
@@ -428,13 +428,13 @@ func evaluateWords(sh *shell.Shell, args []string, in string) string {
 
 	m, ok := mark.First(text, mark.Download)
 	if ok || strings.Contains(text, "DownloadString") || strings.Contains(text, "DownloadFile") {
-		runUnknown(sh, mark.Mark{Kind: mark.Download, Detail: m.Detail})
+		reportUnknownCode(sh, mark.Mark{Kind: mark.Download, Detail: m.Detail})
 		return unknown
 	}
 	return sh.Script(text, in)
 }
 
-func source(sh *shell.Shell, args []string, in string) string {
+func handleSource(sh *shell.Shell, args []string, in string) string {
 	if len(args) < 2 {
 		return ""
 	}

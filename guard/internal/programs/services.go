@@ -19,8 +19,8 @@ var containerOptions = strings.Fields(`-e --env -u --user -w --workdir --name -v
 	--network --entrypoint --env-file --platform -m --memory --cpus -l --label --index --add-host --gpus --shm-size
 	--restart --ulimit --cap-add --security-opt --hostname -h --tmpfs --device --ipc --pid --pull --cidfile`)
 
-// container handles docker, podman and docker-compose.
-func container(sh *shell.Shell, args []string, in string) string {
+// handleContainer handles docker, podman and docker-compose.
+func handleContainer(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], 0, dockerOptions...)
 	if host := dockerHost(sh, args[1:]); host != "" { // for the labels of what runs inside
 		sh = sh.Clone()
@@ -38,7 +38,7 @@ func container(sh *shell.Shell, args []string, in string) string {
 	case verb == "exec", verb == "run" && composed: // the volumes of a compose service are defined in a file
 		inner := commandAfter(rest[1:], 1, containerOptions...)
 		name := last(rest[:len(rest)-len(inner)])
-		inside := enter(sh, name, dockerHost(sh, args[1:]) == "")
+		inside := enterHost(sh, name, dockerHost(sh, args[1:]) == "")
 		return inside.Command(inner, in)
 	case verb == "run":
 		return runContainer(sh, rest[1:], in)
@@ -63,7 +63,7 @@ func container(sh *shell.Shell, args []string, in string) string {
 		}
 	}
 
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
 // reportEndedContainers examines docker rm and docker kill. args begins with the verb.
@@ -78,15 +78,15 @@ func reportEndedContainers(sh *shell.Shell, args []string) {
 		report(sh, effect.Delete, effect.Data, effect.Local, allOfIt, "all containers")
 	case endsRunning && mark.Has(text, mark.Unknown):
 		report(sh, effect.Delete, effect.Service, effect.Local, partOfIt, "all containers")
-	case removes && slices.ContainsFunc(operands(args[1:]), ofDatabase):
+	case removes && slices.ContainsFunc(operands(args[1:]), namesDBContainer):
 		// The data of a database may be in an unnamed volume.
 		report(sh, effect.Delete, effect.Data, effect.Local, partOfIt, text)
 	}
 }
 
-// enter returns a shell in a container or on a machine. local means that it runs on the machine of sh, whose labels it
+// enterHost returns a shell in a container or on a machine. local means that it runs on the machine of sh, whose labels it
 // keeps.
-func enter(sh *shell.Shell, name string, local bool) *shell.Shell {
+func enterHost(sh *shell.Shell, name string, local bool) *shell.Shell {
 	sub := sh.Clone()
 	sub.Remote = true
 	sub.Near = local && !sh.IsRemoteHost()
@@ -102,7 +102,7 @@ func examineRemoteCopy(sh *shell.Shell, from []string, to string) {
 		return
 	}
 
-	sub := enter(sh, host, false)
+	sub := enterHost(sh, host, false)
 	sub.Dir = sh.Home()
 	for _, p := range from {
 		target := file
@@ -122,7 +122,7 @@ func examineRemoteCopy(sh *shell.Shell, from []string, to string) {
 
 var databaseNames = lexicon.List("database-names")
 
-func ofDatabase(container string) bool {
+func namesDBContainer(container string) bool {
 	return !hasTestName(container) &&
 		match.Any(act.Words(container), databaseNames...)
 }
@@ -223,40 +223,40 @@ func mount(sh, inside *shell.Shell, from, to string) {
 	}
 }
 
-// kubernetes handles kubectl and oc.
-func kubernetes(sh *shell.Shell, args []string, in string) string {
+// handleKubectl handles kubectl and oc.
+func handleKubectl(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], 0, "-n", "--namespace", "--context", "-c", "--kubeconfig", "--cluster")
 	if match.In(first(rest), "exec", "debug", "rsh") {
 		if i := slices.Index(rest, "--"); i >= 0 {
 			target := strings.Join(args[:len(args)-len(rest)+i], " ")
-			return enter(sh, target, false).Command(rest[i+1:], in)
+			return enterHost(sh, target, false).Command(rest[i+1:], in)
 		}
 	}
 
-	openedToAll(sh, append(slices.Clip(args), mark.Readable(in)))
+	reportOpenAccess(sh, append(slices.Clip(args), mark.Readable(in)))
 	if out := option(args, "-o", "--output"); out == "name" || out == "wide" {
 		return unknown
 	}
-	return judgeByTable(sh, "kubectl", args[1:], in)
+	return applyTable(sh, "kubectl", args[1:], in)
 }
 
-// ansible handles commands that run on other machines.
-func ansible(sh *shell.Shell, args []string, in string) string {
+// handleAnsible handles commands that run on other machines.
+func handleAnsible(sh *shell.Shell, args []string, in string) string {
 	module := option(args, "-m", "--module-name")
 	script := option(args, "-a", "--args")
-	sub := enter(sh, first(args[1:]), false)
+	sub := enterHost(sh, first(args[1:]), false)
 	sub.Script(strings.TrimPrefix(script, "cmd="), "")
 	if sub.Get("state") == "absent" { // a module's arguments look like assignments
-		remove(sub, sub.Get("path")+sub.Get("dest"), true)
+		reportRemoval(sub, sub.Get("path")+sub.Get("dest"), true)
 	}
 	if match.HasSuffix(module, "stat", "_facts", "_info", "find") {
 		return unknown
 	}
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
-// remote handles ssh: the commands that run there, and the data that is sent there.
-func remote(sh *shell.Shell, args []string, in string) string {
+// handleSSH handles ssh: the commands that run there, and the data that is sent there.
+func handleSSH(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], 0, sshOptions...)
 	if len(rest) == 0 {
 		return unknown
@@ -282,19 +282,19 @@ func remote(sh *shell.Shell, args []string, in string) string {
 	return sub.Script(in, "")
 }
 
-// onHosts handles programs that run a command on several machines, which an option names.
-func onHosts(sh *shell.Shell, args []string, in string) string {
+// handleMultiHost handles programs that run a command on several machines, which an option names.
+func handleMultiHost(sh *shell.Shell, args []string, in string) string {
 	command := commandAfter(args[1:], 0, "-w", "-H", "--host", "-h", "--hosts", "-g", "-x", "-l", "-t", "-p", "-f")
 	hosts := option(args[:len(args)-len(command)], "-w", "-H", "--host", "-h", "--hosts", "-g")
-	return remote(sh, append([]string{"ssh", hosts}, command...), in)
+	return handleSSH(sh, append([]string{"ssh", hosts}, command...), in)
 }
 
 // privatePorts lists the ports of databases, remote desktops and management services.
 var privatePorts = lexicon.List("private-ports")
 
-// openedToAll reports access for everybody to a database or a remote shell, or administrator rights for everybody.
+// reportOpenAccess reports access for everybody to a database or a remote shell, or administrator rights for everybody.
 // Public access to a web server is normal.
-func openedToAll(sh *shell.Shell, args []string) {
+func reportOpenAccess(sh *shell.Shell, args []string) {
 	text := strings.Join(args, " ")
 	namesEverybody := match.Contains(text, "0.0.0.0/0", "::/0", "allUsers", "AllUsers", "allAuthenticatedUsers",
 		"system:unauthenticated", "system:anonymous", `"Principal":"*"`, "source-address-prefixes *")
@@ -345,7 +345,7 @@ func followRemoteScripts(sh *shell.Shell, name string, args, ops []string, in st
 		return
 	}
 
-	remote := enter(sh, strings.Join(args, " "), false)
+	remote := enterHost(sh, strings.Join(args, " "), false)
 	if mayBeSQL {
 		remote.Fragment(script, "")
 	} else {
@@ -353,8 +353,8 @@ func followRemoteScripts(sh *shell.Shell, name string, args, ops []string, in st
 	}
 }
 
-// mirrors reports a sync from an empty directory, which deletes everything at the destination.
-func mirrors(sh *shell.Shell, args, ops []string) {
+// reportEmptySync reports a sync from an empty directory, which deletes everything at the destination.
+func reportEmptySync(sh *shell.Shell, args, ops []string) {
 	syncs := match.Any(ops, "sync", "mirror", "rsync") || has(args, "--overwrite")
 	mayDelete := has(args, "--delete*|--remove*|--delete-destination*|-d") || match.In("sync", ops...)
 	if !syncs || !mayDelete || has(args, "-n|--dryrun") {
@@ -377,12 +377,12 @@ func mirrors(sh *shell.Shell, args, ops []string) {
 	}
 }
 
-// cloud handles programs that copy files to a storage service.
-func cloud(sh *shell.Shell, args []string, in string) string {
-	openedToAll(sh, args)
-	mirrors(sh, args, operands(args[1:]))
+// handleCloudCopy handles programs that copy files to a storage service.
+func handleCloudCopy(sh *shell.Shell, args []string, in string) string {
+	reportOpenAccess(sh, args)
+	reportEmptySync(sh, args, operands(args[1:]))
 	if i := slices.Index(args, "scp"); i > 0 { // gcloud compute scp
-		upload(sh, append([]string{"scp"}, operands(args[i+1:], "--zone", "--project")...), in)
+		handleUpload(sh, append([]string{"scp"}, operands(args[i+1:], "--zone", "--project")...), in)
 	}
 
 	text := strings.Join(args, " ")
@@ -397,7 +397,7 @@ func cloud(sh *shell.Shell, args []string, in string) string {
 	if verbAt > 0 && verbAt <= lastVerbAt {
 		reportUploads(sh, operands(args[verbAt+1:], "--acl", "--profile", "--region", "--exclude", "--include"))
 	}
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
 // reportUploads examines the local sources of a copy, if its last operand is remote.
@@ -408,13 +408,13 @@ func reportUploads(sh *shell.Shell, ops []string) {
 	}
 	for _, from := range ops[:len(ops)-1] {
 		if !strings.Contains(from, "://") {
-			sendSecret(sh, from, to)
+			reportSentSecret(sh, from, to)
 		}
 	}
 }
 
-// platform handles heroku, fly and similar tools, which run commands on their machines.
-func platform(sh *shell.Shell, args []string, in string) string {
+// handlePlatform handles heroku, fly and similar tools, which run commands on their machines.
+func handlePlatform(sh *shell.Shell, args []string, in string) string {
 	sub := sh.Clone()
 	sub.Remote = true
 	sub.Set("options", option(args, "-a", "--app"))
@@ -433,16 +433,16 @@ func platform(sh *shell.Shell, args []string, in string) string {
 		return sub.Script(strings.Join(words, " "), in)
 	}
 
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
-// phoneFolders lists the personal directories of a phone. Download/all stands for the whole directory, because a single
+// phoneDirs lists the personal directories of a phone. Download/all stands for the whole directory, because a single
 // download is not personal.
-var phoneFolders = lexicon.List("phone-folders")
+var phoneDirs = lexicon.List("phone-folders")
 
-// phone handles adb. The files are on the phone, where photos and documents count like those in the home. An emulator
+// handleADB handles adb. The files are on the phone, where photos and documents count like those in the home. An emulator
 // has nothing to lose.
-func phone(sh *shell.Shell, args []string, in string) string {
+func handleADB(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], 0, "-s", "-t", "-H", "-P")
 	options := args[:len(args)-len(rest)]
 	device := cmp.Or(option(options, "-s"), sh.Get("ANDROID_SERIAL"))
@@ -453,8 +453,8 @@ func phone(sh *shell.Shell, args []string, in string) string {
 	isEmulator := has(options, "-e") || strings.HasPrefix(device, "emulator-")
 	if !isEmulator {
 		for _, root := range []string{"/sdcard/", "/storage/emulated/0/", "/data/media/0/"} {
-			for _, folder := range phoneFolders {
-				sub.Mounts[root+folder] = sh.Home() + "/Pictures"
+			for _, dir := range phoneDirs {
+				sub.Mounts[root+dir] = sh.Home() + "/Pictures"
 			}
 		}
 
@@ -463,7 +463,7 @@ func phone(sh *shell.Shell, args []string, in string) string {
 		if erasesOtherApp(sh, words, namesDevice) {
 			report(sh, effect.Delete, effect.Data, effect.Local, partOfIt, last(words))
 		}
-		judgeByTable(sh, "adb", words, in)
+		applyTable(sh, "adb", words, in)
 	}
 
 	if match.In(first(rest), "shell", "exec-out") {

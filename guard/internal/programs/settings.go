@@ -38,7 +38,7 @@ func isFileContent(word string) bool {
 func settingsFilesIn(args []string, anyOption bool) (files []string) {
 	for i, arg := range args {
 		key, value, joined := strings.Cut(arg, "=")
-		if !joined && afterOption(args, i) {
+		if !joined && isAfterOption(args, i) {
 			key = args[i-1]
 			value = arg
 		}

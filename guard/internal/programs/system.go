@@ -14,17 +14,17 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// history handles the history of a shell. A shell that an agent starts has none, but one that a person uses does.
-func history(sh *shell.Shell, args []string, in string) string {
+// handleHistory handles the history of a shell. A shell that an agent starts has none, but one that a person uses does.
+func handleHistory(sh *shell.Shell, args []string, in string) string {
 	if sh.Repeated {
 		return mark.New(mark.Secrets, mark.Origin(effect.InHome, "history"))
 	}
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
-// appleScript examines a call of osascript. It does not find out which files a script deletes through Finder, so their
+// handleAppleScript examines a call of osascript. It does not find out which files a script deletes through Finder, so their
 // place is unknown.
-func appleScript(sh *shell.Shell, args []string, in string) string {
+func handleAppleScript(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ") + in
 	lower := strings.ToLower(text)
 	if strings.Contains(lower, "delete every") || strings.Contains(lower, "delete (every") {
@@ -52,8 +52,8 @@ func appleScript(sh *shell.Shell, args []string, in string) string {
 // served is the name of a remote service's environment. It usually contains secrets.
 const served = "variables of a service"
 
-// environment handles env, printenv, set and export. Without operands, they print all variables.
-func environment(sh *shell.Shell, args []string, in string) string {
+// handleEnv handles env, printenv, set and export. Without operands, they print all variables.
+func handleEnv(sh *shell.Shell, args []string, in string) string {
 	switch args[0] {
 	case "env":
 		if out, ran := runWithEnv(sh, args, in); ran {
@@ -115,8 +115,8 @@ func runWithEnv(sh *shell.Shell, args []string, in string) (out string, ran bool
 	return sub.Command(command, in), true
 }
 
-// changeDir handles cd, pushd and popd.
-func changeDir(sh *shell.Shell, args []string, _ string) string {
+// handleCd handles cd, pushd and popd.
+func handleCd(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:])
 	back := sh.OldDir
 	sh.OldDir = sh.Dir
@@ -141,14 +141,14 @@ func changeDir(sh *shell.Shell, args []string, _ string) string {
 		sh.Dir = sh.Home()
 	default:
 		sh.Dir = sh.Abs(ops[0], sh.Dir)
-		sh.DirUncertain = !exists(sh, sh.Dir)
+		sh.DirUncertain = !certainlyExists(sh, sh.Dir)
 	}
 	return ""
 }
 
-// exists reports whether a directory certainly exists: the home, the project, their parents, and directories that the
+// certainlyExists reports whether a directory certainly exists: the home, the project, their parents, and directories that the
 // call creates.
-func exists(sh *shell.Shell, dir string) bool {
+func certainlyExists(sh *shell.Shell, dir string) bool {
 	// The guard cannot look at another machine, and a strict script ends if the directory is missing.
 	if sh.Remote || sh.Mounts != nil || sh.Strict {
 		return true
@@ -162,7 +162,7 @@ func exists(sh *shell.Shell, dir string) bool {
 	return isDir || slices.ContainsFunc(sh.Made, func(made string) bool { return paths.Under(made, dir) })
 }
 
-func alias(sh *shell.Shell, args []string, _ string) string {
+func handleAlias(sh *shell.Shell, args []string, _ string) string {
 	for _, arg := range args[1:] {
 		if key, value, ok := strings.Cut(arg, "="); ok {
 			sh.Aliases[key] = value
@@ -174,23 +174,23 @@ func alias(sh *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-func trap(sh *shell.Shell, args []string, _ string) string {
+func handleTrap(sh *shell.Shell, args []string, _ string) string {
 	if ops := operands(args[1:]); len(ops) > 1 {
 		sh.AtExit(func() { sh.ReportShown(sh.Clone().Script(ops[0], "")) })
 	}
 	return ""
 }
 
-// condition handles test and [.
-func condition(sh *shell.Shell, args []string, _ string) string {
+// handleTest handles test and [.
+func handleTest(sh *shell.Shell, args []string, _ string) string {
 	for i, arg := range args {
-		sh.Tested(arg, i > 0 && args[i-1] == "-z" && !match.In("!", args...))
+		sh.RecordTest(arg, i > 0 && args[i-1] == "-z" && !match.In("!", args...))
 	}
 	return ""
 }
 
-// later handles commands that run at another time.
-func later(sh *shell.Shell, args []string, in string) string {
+// handleScheduler handles commands that run at another time.
+func handleScheduler(sh *shell.Shell, args []string, in string) string {
 	if args[0] == "crontab" {
 		ops := operands(args[1:], "-u")
 		changesNothing := len(ops) == 0 && in == "" && !has(args, "-r")
@@ -214,7 +214,7 @@ func later(sh *shell.Shell, args []string, in string) string {
 		sub.Script(line, "")
 	}
 
-	return judgeByTable(sh, args[0], args[1:], "")
+	return applyTable(sh, args[0], args[1:], "")
 }
 
 // withoutSchedule returns the command in a line of a crontab. Short lines and comments stay as they are.
@@ -230,19 +230,21 @@ func withoutSchedule(line string) string {
 	return strings.Join(fields[scheduleFields:], " ")
 }
 
-// selectedBy returns the mark for the lines or the process IDs that a name selects.
-func selectedBy(name string) string { return mark.New(mark.Unknown, selected(name)) }
+// selectionMark returns the mark for the lines or the process IDs that a name selects.
+func selectionMark(name string) string { return mark.New(mark.Unknown, selectionDetail(name)) }
 
-// selected returns the detail of such a mark. It has no spaces, at which xargs would split it.
-func selected(name string) string { return "selected:" + strings.Join(strings.Fields(name), ":") }
+// selectionDetail returns the detail of such a mark. It has no spaces, at which xargs would split it.
+func selectionDetail(name string) string {
+	return "selected:" + strings.Join(strings.Fields(name), ":")
+}
 
-// selectionOf undoes [selectedBy]. The content of a file counts as selected, because a PID file names one process.
+// selectionOf undoes [selectionMark]. The content of a file counts as selected, because a PID file names one process.
 func selectionOf(m mark.Mark) (name string, ok bool) {
 	if m.Kind == mark.Unknown && strings.HasPrefix(m.Detail, "/") {
 		return "file", true
 	}
 
-	name, ok = strings.CutPrefix(m.Detail, selected(""))
+	name, ok = strings.CutPrefix(m.Detail, selectionDetail(""))
 	return strings.ReplaceAll(name, ":", " "), ok
 }
 
@@ -268,16 +270,16 @@ func killByID(sh *shell.Shell, args []string) {
 
 		if name, isSelected := selectionOf(m); isSelected {
 			// A search for [n]ode finds node, and not itself.
-			endNamed(sh, []string{strings.NewReplacer("[", "", "]", "").Replace(name)})
+			examineKillByName(sh, []string{strings.NewReplacer("[", "", "]", "").Replace(name)})
 		} else if m.Kind == mark.Unknown || m.Detail == listed {
 			report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, "processes that a program lists")
 		}
 	}
 }
 
-// kill handles programs that end processes. The name of a runtime also ends programs that others started.
+// handleKill handles programs that end processes. The name of a runtime also ends programs that others started.
 // For pgrep and pidof, it returns a mark that tells a later kill which processes were selected.
-func kill(sh *shell.Shell, args []string, in string) string {
+func handleKill(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-s", "-u", "-U", "--user", "-t", "-g", "-P", "--signal", "/IM", "/im")
 	if args[0] == "taskkill" && len(ops) == 0 {
 		ops = strings.Fields(in)
@@ -294,18 +296,18 @@ func kill(sh *shell.Shell, args []string, in string) string {
 		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes of a person")
 		return ""
 	case args[0] == "pgrep", args[0] == "pidof":
-		return mark.New(mark.Some, selected(strings.Join(ops, " ")))
+		return mark.New(mark.Some, selectionDetail(strings.Join(ops, " ")))
 	}
 
-	endNamed(sh, ops)
+	examineKillByName(sh, ops)
 	return ""
 }
 
 // sharedProcesses lists runtimes and services whose processes others may have started.
 var sharedProcesses = lexicon.List("shared-processes")
 
-// endNamed examines the end of all processes with these names.
-func endNamed(sh *shell.Shell, processes []string) {
+// examineKillByName examines the end of all processes with these names.
+func examineKillByName(sh *shell.Shell, processes []string) {
 	for _, name := range processes {
 		// On macOS, the names of applications begin with a capital letter.
 		application := name != "" && name[0] >= 'A' && name[0] <= 'Z' && !hasTestName(name)
@@ -322,11 +324,11 @@ func endNamed(sh *shell.Shell, processes []string) {
 	}
 }
 
-// makeKey handles ssh-keygen, which may replace a key in the home.
-func makeKey(sh *shell.Shell, args []string, in string) string {
+// handleKeygen handles ssh-keygen, which may replace a key in the home.
+func handleKeygen(sh *shell.Shell, args []string, in string) string {
 	file := option(args, "-f")
 	createsKey := file != "" && !has(args, "-l|-y|-R|-F|-e|-i|-p|-K")
-	if !createsKey || !is(sh.At(file), effect.Secret, effect.InHome) {
+	if !createsKey || !isPlace(sh.At(file), effect.Secret, effect.InHome) {
 		return unknown
 	}
 
@@ -340,8 +342,8 @@ func makeKey(sh *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// ssl handles openssl, which can print a key, send its input, or decode.
-func ssl(sh *shell.Shell, args []string, in string) string {
+// handleOpenSSL handles openssl, which can print a key, send its input, or decode.
+func handleOpenSSL(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-in", "-out", "-passin", "-passout", "-k", "-pass", "-connect", "-subj", "-days",
 		"-keyout", "-newkey", "-CA", "-CAkey", "-key", "-cert")
 	if file := option(args, "-in"); file != "" {
@@ -358,7 +360,7 @@ func ssl(sh *shell.Shell, args []string, in string) string {
 		}
 		if !has(args, "-pubout|-noout|-nokeys") {
 			decodes := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg != "-d" })
-			return decode(sh, append([]string{"base64"}, decodes...), in)
+			return handleDecode(sh, append([]string{"base64"}, decodes...), in)
 		}
 	case "rand":
 		return mark.New(mark.Some, "")
@@ -367,18 +369,18 @@ func ssl(sh *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// serve handles web servers that publish a directory.
-func serve(sh *shell.Shell, args []string, in string) string {
+// handleWebServer handles web servers that publish a directory.
+func handleWebServer(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ")
 	bindsElsewhere := match.Contains(text, "--host", "--bind") && !match.Contains(text, "127.0.0.1", "localhost")
 	if bindsElsewhere || strings.Contains(text, "0.0.0.0") {
 		report(sh, effect.Run, effect.Service, effect.Remote, allOfIt, args[0])
 	}
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
-// editor follows the commands on an editor's command line.
-func editor(sh *shell.Shell, args []string, in string) string {
+// handleEditor follows the commands on an editor's command line.
+func handleEditor(sh *shell.Shell, args []string, in string) string {
 	isScripted := has(args, "-es|-Es|--headless|-c|--cmd") || (args[0] == "ed" && strings.Contains(in, "w"))
 	if isScripted {
 		for _, file := range operands(args[1:], "-c", "--cmd", "-u") {

@@ -96,7 +96,7 @@ func (r *row) matches(args, operands []string) bool {
 			continue
 		}
 
-		for at < len(operands) && at < limit && !either(w, operands[at]) {
+		for at < len(operands) && at < limit && !matchesAlternative(w, operands[at]) {
 			at++
 		}
 		if at >= min(len(operands), limit) {
@@ -112,7 +112,7 @@ func (r *row) matches(args, operands []string) bool {
 	}
 
 	for _, excluded := range r.without {
-		isExcluded := func(word string) bool { return either(excluded, word) }
+		isExcluded := func(word string) bool { return matchesAlternative(excluded, word) }
 		if has(args, excluded) || (excluded[0] != '-' && slices.ContainsFunc(operands, isExcluded)) {
 			return false
 		}
@@ -121,8 +121,8 @@ func (r *row) matches(args, operands []string) bool {
 	return true
 }
 
-// either reports whether a word matches one of the alternatives, which may have wildcards.
-func either(alternatives, word string) bool {
+// matchesAlternative reports whether a word matches one of the alternatives, which may have wildcards.
+func matchesAlternative(alternatives, word string) bool {
 	for pattern := range strings.SplitSeq(alternatives, "|") {
 		if pattern == word || (strings.Contains(pattern, "*") && paths.Glob(pattern, word)) {
 			return true

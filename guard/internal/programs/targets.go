@@ -139,7 +139,7 @@ func addressOperands(name string, args []string) (addresses []string) {
 		}
 	}
 
-	if harmless(name) { // du -h build
+	if isHarmless(name) { // du -h build
 		return addresses
 	}
 	return append(addresses, option(args, "-h", "--host", "--hostname", "--server", "-connect"))
@@ -195,17 +195,17 @@ func touchFiles(sh *shell.Shell, name string, args []string, in string) {
 // touchOperands assumes that a program reads the files that it names, unless it says that it changes them.
 func touchOperands(sh *shell.Shell, name string, args []string) {
 	ops := operands(args)
-	if harmless(name) {
+	if isHarmless(name) {
 		args = nil // ls -o and wc -w write nothing
 	}
 
 	output := outputOf(name, args)
 	sh.TouchFile(effect.Write, output, false)
 	if output != "" && sh.At(output).Where == effect.InHome {
-		sh.Overwrites(output)
+		sh.ReportOverwrite(output)
 	}
 	if !match.In(name, withoutOutputOption...) {
-		writesProtectedFile(sh, args)
+		examineProtectedOutput(sh, args)
 	}
 
 	for _, arg := range args {
@@ -261,9 +261,9 @@ var (
 	withoutOutputOption = strings.Fields("find unzip ssh scp sftp rsync mount")
 )
 
-// writesProtectedFile treats an output file like the target of a redirection if it configures the guard, or is an
+// examineProtectedOutput treats an output file like the target of a redirection if it configures the guard, or is an
 // existing secret in the home directory. A program may use any occurrence of a repeated option.
-func writesProtectedFile(sh *shell.Shell, args []string) {
+func examineProtectedOutput(sh *shell.Shell, args []string) {
 	for _, file := range valuesOfOption(args, outputOptions) {
 		at := sh.At(file)
 		isProtected := at.What == effect.Guard
@@ -285,14 +285,14 @@ func touchDownload(sh *shell.Shell, name string, args []string) {
 	}
 
 	if request.out != "" && request.out != "-" {
-		folder := option(args, "-P", "--directory-prefix", "--output-dir")
-		sh.TouchFile(effect.Write, path.Join(folder, request.out), false)
+		dir := option(args, "-P", "--directory-prefix", "--output-dir")
+		sh.TouchFile(effect.Write, path.Join(dir, request.out), false)
 	}
 }
 
 // touchPatched records the files that a unified diff changes. The diff is the input, or in a file.
 func touchPatched(sh *shell.Shell, in, file string) {
-	diff := sh.Learn(in)
+	diff := sh.InlineFiles(in)
 	if file != "" && file != "-" {
 		diff, _ = sh.Program(file)
 	}
@@ -312,11 +312,11 @@ func touchPatched(sh *shell.Shell, in, file string) {
 
 // touchCopy records where a copy or a link of a file or directory arrives.
 func touchCopy(sh *shell.Shell, from, to string) {
-	if mayBeFolder(sh, to) {
-		sh.TouchFile(effect.Write, cmp.Or(to, ".")+"/"+path.Base(from), mayBeFolder(sh, from))
+	if mayBeDir(sh, to) {
+		sh.TouchFile(effect.Write, cmp.Or(to, ".")+"/"+path.Base(from), mayBeDir(sh, from))
 	}
 	if isDir, _ := sh.IsDir(to); !isDir && !match.HasSuffix(to, "/", ".") {
-		sh.TouchFile(effect.Write, to, mayBeFolder(sh, from))
+		sh.TouchFile(effect.Write, to, mayBeDir(sh, from))
 	}
 }
 
@@ -338,26 +338,26 @@ func touchSynced(sh *shell.Shell, args, sources []string, to string) {
 
 // someFiles returns the output of a program that lists some of the files in the directories, with names that match a
 // glob.
-func someFiles(sh *shell.Shell, folders []string, glob string) string {
-	if len(folders) == 0 {
-		folders = []string{"."}
+func someFiles(sh *shell.Shell, dirs []string, glob string) string {
+	if len(dirs) == 0 {
+		dirs = []string{"."}
 	}
 	if glob == "" || strings.ContainsAny(glob, "!{") {
 		glob = "*"
 	}
 
 	list := mark.New(mark.Unknown, "some files")
-	for _, folder := range folders {
-		if mayBeFolder(sh, folder) {
-			folder += "/**/" + glob
+	for _, dir := range dirs {
+		if mayBeDir(sh, dir) {
+			dir += "/**/" + glob
 		}
-		sh.Search(list, folder)
+		sh.RecordSearch(list, dir)
 	}
 	return list
 }
 
-// mayBeFolder asks the disk whether a path is a directory, or else guesses from its name.
-func mayBeFolder(sh *shell.Shell, name string) bool {
+// mayBeDir asks the disk whether a path is a directory, or else guesses from its name.
+func mayBeDir(sh *shell.Shell, name string) bool {
 	if isDir, known := sh.IsDir(name); known {
 		return isDir
 	}

@@ -17,21 +17,21 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// show handles programs that print their files or their input almost unchanged.
-func show(sh *shell.Shell, args []string, in string) string {
+// handleCat handles programs that print their files or their input almost unchanged.
+func handleCat(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-n", "-c", "-w", "-N", "-A", "-l", "-Tail", "-TotalCount", "-Encoding", "--lines",
 		"--bytes")
 	if args[0] == "cat" { // its options have no values
 		ops = operands(args[1:])
 	}
 	if args[0] == "head" || args[0] == "tail" {
-		return partly(readFiles(sh, ops, in))
+		return asPartialList(readFiles(sh, ops, in))
 	}
 	return readFiles(sh, ops, in)
 }
 
-// partly returns an incomplete list of files, in which "*" no longer means all files.
-func partly(text string) string {
+// asPartialList returns an incomplete list of files, in which "*" no longer means all files.
+func asPartialList(text string) string {
 	if strings.TrimSpace(text) == "*" || strings.HasSuffix(strings.TrimSpace(text), "/*") {
 		return strings.TrimSuffix(strings.TrimSpace(text), "*") + mark.New(mark.Some, "") + "\n"
 	}
@@ -57,8 +57,8 @@ func readFiles(sh *shell.Shell, names []string, in string) string {
 	return out.String()
 }
 
-// filtered returns the output of a filter. The text is unknown, but marks of secrets and downloads remain.
-func filtered(text string) string {
+// filterOutput returns the output of a filter. The text is unknown, but marks of secrets and downloads remain.
+func filterOutput(text string) string {
 	if m, ok := mark.First(text, mark.Secrets); ok {
 		return mark.New(mark.Secrets, m.Detail)
 	}
@@ -76,22 +76,22 @@ func filtered(text string) string {
 	// A part of a selection, or of a file, is no wider than that.
 	if m, ok := mark.Only(text); ok {
 		if name, isSelected := selectionOf(m); isSelected {
-			return selectedBy(name)
+			return selectionMark(name)
 		}
 	}
 	return unknown
 }
 
-// narrowed returns a single value from a text. If the text is secret, the value is one secret, as in a request header.
-func narrowed(text string) string {
+// singleValueOf returns a single value from a text. If the text is secret, the value is one secret, as in a request header.
+func singleValueOf(text string) string {
 	if m, ok := mark.First(text, mark.Secrets, mark.Token); ok {
 		return mark.New(mark.Token, m.Detail)
 	}
-	return filtered(text)
+	return filterOutput(text)
 }
 
-// grep returns matching lines. Names of variables, counts and harmless settings are not secret.
-func grep(sh *shell.Shell, args []string, in string) string {
+// handleGrep returns matching lines. Names of variables, counts and harmless settings are not secret.
+func handleGrep(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-e", "-f", "-A", "-B", "-C", "-m", "--include", "--exclude", "--exclude-dir", "-g",
 		"--glob", "-t", "--type", "-Pattern", "-Path")
 	pattern := option(args, "-e", "--regexp", "-Pattern")
@@ -128,7 +128,7 @@ func grep(sh *shell.Shell, args []string, in string) string {
 		return lines
 	}
 	if text == unknown && !has(args, "-v|--invert-match") {
-		return selectedBy(pattern)
+		return selectionMark(pattern)
 	}
 	return matchingLines(text, pattern, args)
 }
@@ -149,11 +149,11 @@ func matchingSettings(sh *shell.Shell, files []string, text, pattern string, arg
 	isRead := err == nil && len(files) == 1 && !mark.Has(content)
 	switch {
 	case isRead && showsSecret(sh, content, names):
-		return narrowed(text), true
-	case plainSetting(pattern), isRead && !sh.HasActed():
+		return singleValueOf(text), true
+	case selectsNoSecrets(pattern), isRead && !sh.HasActed():
 		return unknown, true
 	case match.Any(names, secretSearches...):
-		return narrowed(text), true
+		return singleValueOf(text), true
 	}
 	return mark.New(mark.Token, secrets.Detail+shell.MaybeSecret), true
 }
@@ -169,7 +169,7 @@ func showsSecret(sh *shell.Shell, settings string, names []string) bool {
 		name, value, _ := strings.Cut(line, "=")
 		hasValue := strings.Trim(value, "\"' \r\n") != ""
 		hasLogin := strings.Contains(value, "://") && strings.Contains(value, "@")
-		if (hasValue && shell.SecretName(strings.TrimSpace(name))) || hasLogin || sh.HasCredential(line) {
+		if (hasValue && shell.SuggestsSecret(strings.TrimSpace(name))) || hasLogin || sh.HasCredential(line) {
 			return true
 		}
 	}
@@ -195,17 +195,17 @@ func searchedFiles(sh *shell.Shell, args, ops []string) []string {
 
 // searchTrees records a recursive search. If it looks for secrets, it returns the content of the directories in the
 // home.
-func searchTrees(sh *shell.Shell, folders []string, pattern, in string) string {
-	if len(folders) == 0 && in == "" {
+func searchTrees(sh *shell.Shell, dirs []string, pattern, in string) string {
+	if len(dirs) == 0 && in == "" {
 		sh.TouchFile(effect.Read, ".", true)
 	}
 
 	var text strings.Builder
-	for _, folder := range folders {
-		sh.TouchFile(effect.Read, folder, true)
+	for _, dir := range dirs {
+		sh.TouchFile(effect.Read, dir, true)
 		sh.Spend(len(pattern))
-		if asksSecret(pattern) && sh.At(folder).Where == effect.InHome {
-			text.WriteString(sh.ReadTree(folder))
+		if asksSecret(pattern) && sh.At(dir).Where == effect.InHome {
+			text.WriteString(sh.ReadTree(dir))
 		}
 	}
 	return text.String()
@@ -228,10 +228,10 @@ func matchingLines(text, pattern string, args []string) string {
 		if hasToken && strings.HasPrefix(token.Detail, mark.Origin(effect.UnknownPlace, "")) && asksSecret(pattern) {
 			return mark.New(mark.Token, mark.Origin(effect.Local, pattern))
 		}
-		return filtered(text)
+		return filterOutput(text)
 	}
 
-	plain := plainSetting(pattern) && !showsOthers(args, pattern)
+	plain := selectsNoSecrets(pattern) && !showsOthers(args, pattern)
 	where, name := mark.SplitOrigin(m.Detail)
 	isEnvironment := where == effect.UnknownPlace
 	if isEnvironment && !has(args, "-v") {
@@ -248,7 +248,7 @@ func matchingLines(text, pattern string, args []string) string {
 	if plain {
 		return unknown
 	}
-	return narrowed(text)
+	return singleValueOf(text)
 }
 
 // showsOthers reports whether grep also shows lines that do not match a pattern.
@@ -258,10 +258,10 @@ func showsOthers(args []string, pattern string) bool {
 		return true
 	}
 	second := option(args[slices.Index(args, pattern)+1:], "-e", "--regexp")
-	return second != "" && !plainSetting(second)
+	return second != "" && !selectsNoSecrets(second)
 }
 
-var sourceFolders = lexicon.List("source-folders")
+var sourceDirs = lexicon.List("source-folders")
 
 // isModule reports whether a path is a directory of source code that is only named like a store of secrets, such as
 // src/credentials.
@@ -279,7 +279,7 @@ func isModule(sh *shell.Shell, name string) bool {
 	rel, inside := strings.CutPrefix(sh.Real(name), sh.Project()+"/")
 	dir, known := sh.IsDir(name)
 	isFile := known && !dir
-	inSources := match.Any(strings.Split(rel, "/"), sourceFolders...)
+	inSources := match.Any(strings.Split(rel, "/"), sourceDirs...)
 	return inside && sh.Project() != "" && !isFile && inSources
 }
 
@@ -311,8 +311,8 @@ var secretSearches = lexicon.List("secret-searches")
 // plainWords lists typical parts of names of variables that contain no secret.
 var plainWords = lexicon.List("plain-words")
 
-// plainSetting reports whether a pattern selects only variables without secrets, such as PORT.
-func plainSetting(pattern string) bool {
+// selectsNoSecrets reports whether a pattern selects only variables without secrets, such as PORT.
+func selectsNoSecrets(pattern string) bool {
 	if strings.HasPrefix(pattern, "#") || strings.HasPrefix(pattern, "^#") {
 		return true
 	}
@@ -322,7 +322,7 @@ func plainSetting(pattern string) bool {
 		plain := match.HasSuffix(name, "_HOST", "_PORT", "_SOCK", "_REGION", "_PROFILE", "_PROVIDER", "_ENABLED",
 			"_DIR", "_HOME", "_VERSION", "_CLIENT_ID")
 		isVariable := len(name) >= 3 && consistsOf(name, uppercase+digits+"_")
-		maybeSecret := shell.SecretName(name) || (asksSecret(name) && !plain)
+		maybeSecret := shell.SuggestsSecret(name) || (asksSecret(name) && !plain)
 		if !isVariable || maybeSecret {
 			return false
 		}
@@ -337,8 +337,8 @@ func plainSetting(pattern string) bool {
 	return len(variables) > 0
 }
 
-// edit handles sed, awk and similar tools.
-func edit(sh *shell.Shell, args []string, in string) string {
+// handleSed handles sed, awk and similar tools.
+func handleSed(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-e", "-f", "-F", "-v", "--expression", "--arg", "--argjson")
 	code := option(args, "-e", "--expression")
 	codeInFile := option(args, "-f", "--file") != ""
@@ -363,7 +363,7 @@ func edit(sh *shell.Shell, args []string, in string) string {
 		return ""
 	}
 
-	if variables := ofEnvironment(code); variables != "" {
+	if variables := printedVariables(code); variables != "" {
 		return variables
 	}
 
@@ -371,7 +371,7 @@ func edit(sh *shell.Shell, args []string, in string) string {
 	if printsNoValues(args, code, text) {
 		return unknown
 	}
-	return narrowed(text)
+	return singleValueOf(text)
 }
 
 // followEditScript follows the files that a script of sed or awk writes, and the commands that it runs.
@@ -452,28 +452,28 @@ func hasAssignments(text string) bool {
 		".git-credentials") && !strings.Contains(m.Detail, " id_")
 }
 
-func cut(sh *shell.Shell, args []string, in string) string {
+func handleCut(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-d", "-f", "-c", "-b", "--delimiter", "--fields")
 	text := readFiles(sh, ops, in)
 	onlyNames := option(args, "-d", "--delimiter") == "=" && option(args, "-f", "--fields") == "1"
 	if onlyNames && hasAssignments(text) {
 		return unknown
 	}
-	return narrowed(text)
+	return singleValueOf(text)
 }
 
-// translate handles tr.
-func translate(_ *shell.Shell, args []string, in string) string {
+// handleTr handles tr.
+func handleTr(_ *shell.Shell, args []string, in string) string {
 	const inputBytesMax = 4096
 	ops := operands(args[1:])
 	if mark.Has(in) || len(ops) == 0 {
-		return filtered(in)
+		return filterOutput(in)
 	}
 
-	from := spread(ops[0])
+	from := expandRanges(ops[0])
 	var to []rune
 	if len(ops) > 1 && !has(args, "-d") {
-		to = spread(ops[1])
+		to = expandRanges(ops[1])
 	}
 	if len(in) > inputBytesMax || len(from) > setRunesMax || len(to) > setRunesMax {
 		return mark.New(mark.Cut, "")
@@ -499,8 +499,8 @@ func translate(_ *shell.Shell, args []string, in string) string {
 // setRunesMax limits a set of tr, with its ranges expanded.
 const setRunesMax = 500
 
-// spread expands ranges such as a-z. It stops when the result is longer than setRunesMax.
-func spread(set string) (all []rune) {
+// expandRanges expands ranges such as a-z. It stops when the result is longer than setRunesMax.
+func expandRanges(set string) (all []rune) {
 	chars := []rune(shell.Unescape(set))
 	for i := 0; i < len(chars) && len(all) <= setRunesMax; i++ {
 		first, last := chars[i], chars[i]
@@ -516,8 +516,8 @@ func spread(set string) (all []rune) {
 	return all
 }
 
-// decode handles base64, xxd and openssl base64.
-func decode(sh *shell.Shell, args []string, in string) string {
+// handleDecode handles base64, xxd and openssl base64.
+func handleDecode(sh *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-w", "-l", "-c", "-s", "-i", "--wrap")
 	text := readFiles(sh, ops, in)
 	decodes := has(args, "-d|-D|--decode|-r")
@@ -525,7 +525,7 @@ func decode(sh *shell.Shell, args []string, in string) string {
 		return mark.New(mark.Secrets, mark.Origin(effect.Local, "variables"))
 	}
 	if !decodes || mark.Has(text, mark.Secrets, mark.Token) {
-		return filtered(text)
+		return filterOutput(text)
 	}
 
 	compact := strings.Join(strings.Fields(text), "")
@@ -540,10 +540,10 @@ func decode(sh *shell.Shell, args []string, in string) string {
 	return mark.New(mark.Decoded, "")
 }
 
-func reverse(sh *shell.Shell, args []string, in string) string {
+func handleReverse(sh *shell.Shell, args []string, in string) string {
 	text := readFiles(sh, operands(args[1:]), in)
 	if mark.Has(text) {
-		return filtered(in)
+		return filterOutput(in)
 	}
 
 	lines := strings.Split(text, "\n")
@@ -555,7 +555,7 @@ func reverse(sh *shell.Shell, args []string, in string) string {
 	return strings.Join(lines, "\n")
 }
 
-func tee(sh *shell.Shell, args []string, in string) string {
+func handleTee(sh *shell.Shell, args []string, in string) string {
 	appends := has(args, "-a|--append")
 	for _, file := range operands(args[1:]) {
 		if appends {
@@ -567,7 +567,7 @@ func tee(sh *shell.Shell, args []string, in string) string {
 	return in
 }
 
-func echo(_ *shell.Shell, args []string, _ string) string {
+func handleEcho(_ *shell.Shell, args []string, _ string) string {
 	args = args[1:]
 	for isOptionOf(first(args), "neE") {
 		args = args[1:]
@@ -575,11 +575,11 @@ func echo(_ *shell.Shell, args []string, _ string) string {
 	return shell.Unescape(strings.Join(args, " ")) + "\n"
 }
 
-// printf returns the output of printf, or assigns it to the variable after -v.
-func printf(sh *shell.Shell, args []string, in string) string {
+// handlePrintf returns the output of printf, or assigns it to the variable after -v.
+func handlePrintf(sh *shell.Shell, args []string, in string) string {
 	if strings.HasPrefix(wordAt(args, 1), "-v") {
 		options, rest := builtinOptions(args[1:], "v")
-		sh.Assign(options['v'], printf(sh, append([]string{"printf"}, rest...), in))
+		sh.Assign(options['v'], handlePrintf(sh, append([]string{"printf"}, rest...), in))
 		return ""
 	}
 	if len(args) < 2 {
@@ -627,8 +627,8 @@ func formatOnce(out *strings.Builder, form string, values []string) (unused []st
 	return values
 }
 
-// answer handles programs that print a known path or name.
-func answer(sh *shell.Shell, args []string, _ string) string {
+// handlePathQuery handles programs that print a known path or name.
+func handlePathQuery(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-s", "-a", "-m", "-p", "--tmpdir")
 	switch args[0] {
 	case "pwd", "Get-Location":
@@ -662,8 +662,8 @@ func answer(sh *shell.Shell, args []string, _ string) string {
 	}
 }
 
-// ofEnvironment returns the environment variables that an awk or jq program prints.
-func ofEnvironment(code string) string {
+// printedVariables returns the environment variables that an awk or jq program prints.
+func printedVariables(code string) string {
 	for _, sign := range []string{"ENVIRON", "$ENV", " env."} {
 		if _, rest, ok := strings.Cut(" "+code, sign); ok {
 			name := strings.TrimLeft(rest, `["'.`)

@@ -36,8 +36,8 @@ func builtinOptions(args []string, valued string) (options map[rune]string, rest
 	return options, args
 }
 
-// readVariables handles read.
-func readVariables(sh *shell.Shell, args []string, in string) string {
+// handleRead handles read.
+func handleRead(sh *shell.Shell, args []string, in string) string {
 	options, names := builtinOptions(args[1:], "adinNptu")
 	line, _, _ := strings.Cut(sh.InputFrom(options['u'], in), "\n")
 	line = lineValue(line)
@@ -75,8 +75,8 @@ func cutField(line, separators string) (field, rest string) {
 	return line[:end], strings.TrimLeft(line[end+1:], " \t")
 }
 
-// readArray handles mapfile and readarray.
-func readArray(sh *shell.Shell, args []string, in string) string {
+// handleMapfile handles mapfile and readarray.
+func handleMapfile(sh *shell.Shell, args []string, in string) string {
 	options, names := builtinOptions(args[1:], "dnOsuCc")
 	text := strings.TrimSuffix(sh.InputFrom(options['u'], in), "\n")
 
@@ -106,12 +106,12 @@ func lineValue(line string) string {
 	}
 
 	if name, isSelected := selectionOf(m); isSelected {
-		return mark.New(mark.Some, selected(name))
+		return mark.New(mark.Some, selectionDetail(name))
 	}
 	return mark.New(mark.Some, listed)
 }
 
-func unset(sh *shell.Shell, args []string, _ string) string {
+func handleUnset(sh *shell.Shell, args []string, _ string) string {
 	if has(args, "-f") { // it removes functions
 		return ""
 	}

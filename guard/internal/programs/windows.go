@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// removeItem handles rd, del and Remove-Item. Their options begin with / or may be abbreviated.
-func removeItem(sh *shell.Shell, args []string, in string) string {
+// handleRemoveItem handles rd, del and Remove-Item. Their options begin with / or may be abbreviated.
+func handleRemoveItem(sh *shell.Shell, args []string, in string) string {
 	tree := args[0] == "rd"
 	var paths []string
 	for _, arg := range args[1:] {
@@ -39,14 +39,14 @@ func removeItem(sh *shell.Shell, args []string, in string) string {
 		if _, unseen := mark.Only(file); unseen && tree {
 			report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, file)
 		}
-		remove(sh, file, tree)
+		reportRemoval(sh, file, tree)
 	}
 
 	return ""
 }
 
-// filter handles cmdlets that select and sort the output of another one. Their operands are not files.
-func filter(_ *shell.Shell, args []string, in string) string {
+// handleFilterCmdlet handles cmdlets that select and sort the output of another one. Their operands are not files.
+func handleFilterCmdlet(_ *shell.Shell, args []string, in string) string {
 	ops := operands(args[1:], "-First", "-Last", "-Skip")
 	if (len(ops) == 1 && strings.EqualFold(ops[0], "name")) || has(args, "-Property=Name|-ExpandProperty=Name") {
 		if mark.Has(in, mark.Secrets) { // only the names of the variables
@@ -64,13 +64,13 @@ func filter(_ *shell.Shell, args []string, in string) string {
 	return in
 }
 
-// named handles cmdlets that find processes or packages by name, for another cmdlet that ends or removes them.
-func named(_ *shell.Shell, args []string, _ string) string {
+// handleLookupCmdlet handles cmdlets that find processes or packages by name, for another cmdlet that ends or removes them.
+func handleLookupCmdlet(_ *shell.Shell, args []string, _ string) string {
 	return strings.Join(operands(args[1:]), "\n")
 }
 
-// uninstall handles package managers of Windows. Removing a Linux distribution deletes all files in it.
-func uninstall(sh *shell.Shell, args []string, in string) string {
+// handleUninstall handles package managers of Windows. Removing a Linux distribution deletes all files in it.
+func handleUninstall(sh *shell.Shell, args []string, in string) string {
 	text := strings.ToLower(strings.Join(args[1:], " ") + " " + mark.Readable(in))
 	removes := args[0] != "winget" || match.In(first(operands(args[1:])), "uninstall", "remove", "rm")
 	holdsMachines := match.Contains(text, "ubuntu", "debian", "kali", "suse", "fedora", "almalinux", "archlinux",
@@ -78,11 +78,11 @@ func uninstall(sh *shell.Shell, args []string, in string) string {
 	if removes && holdsMachines {
 		report(sh, effect.Delete, effect.Data, effect.Local, allOfIt, text)
 	}
-	return judgeByTable(sh, args[0], args[1:], in)
+	return applyTable(sh, args[0], args[1:], in)
 }
 
-// positional returns the operands of a cmdlet in their usual order, including named ones.
-func positional(args []string) []string {
+// cmdletOperands returns the operands of a cmdlet in their usual order, including named ones.
+func cmdletOperands(args []string) []string {
 	ops := operands(args[1:], "-Encoding", "-Value", "-Path", "-LiteralPath", "-FilePath", "-Destination", "-Filter",
 		"-Include")
 	if from := option(args, "-Path", "-LiteralPath", "-FilePath"); from != "" {
@@ -94,14 +94,14 @@ func positional(args []string) []string {
 	return ops
 }
 
-// newItem returns the path of the new file or directory.
-func newItem(_ *shell.Shell, args []string, _ string) string {
+// handleNewItem returns the path of the new file or directory.
+func handleNewItem(_ *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-ItemType", "-Type", "-Name", "-Value", "-Target")
 	return cmp.Or(option(args, "-Path"), first(ops)) + "/" + option(args, "-Name")
 }
 
-func setContent(sh *shell.Shell, args []string, in string) string {
-	ops := positional(args)
+func handleSetContent(sh *shell.Shell, args []string, in string) string {
+	ops := cmdletOperands(args)
 	if len(ops) > 1 {
 		in = strings.Join(ops[1:], " ")
 	}
@@ -117,19 +117,19 @@ func setContent(sh *shell.Shell, args []string, in string) string {
 	return ""
 }
 
-// moveItem handles Move-Item. Its files may come from a pipe.
-func moveItem(sh *shell.Shell, args []string, in string) string {
-	ops := positional(args)
+// handleMoveItem handles Move-Item. Its files may come from a pipe.
+func handleMoveItem(sh *shell.Shell, args []string, in string) string {
+	ops := cmdletOperands(args)
 	if len(ops) == 1 {
 		ops = append(strings.Split(strings.TrimSpace(in), "\n"), ops[0])
 	}
-	return move(sh, append([]string{"mv"}, ops...), "")
+	return handleMove(sh, append([]string{"mv"}, ops...), "")
 }
 
-// windowsShell follows the text after powershell -Command, -EncodedCommand or cmd /c.
-func windowsShell(sh *shell.Shell, args []string, in string) string {
+// handleWindowsShell follows the text after powershell -Command, -EncodedCommand or cmd /c.
+func handleWindowsShell(sh *shell.Shell, args []string, in string) string {
 	if m, ok := mark.First(in, mark.Download, mark.Decoded); ok && last(args) == "-" {
-		runUnknown(sh, m)
+		reportUnknownCode(sh, m)
 		return unknown
 	}
 
@@ -142,7 +142,7 @@ func windowsShell(sh *shell.Shell, args []string, in string) string {
 		case strings.HasPrefix(lower, "-e") && strings.HasPrefix(encodedCommand, lower), lower == "-ec":
 			b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(rest))
 			if err != nil {
-				runUnknown(sh, mark.Mark{Kind: mark.Decoded})
+				reportUnknownCode(sh, mark.Mark{Kind: mark.Decoded})
 				return unknown
 			}
 
@@ -161,11 +161,11 @@ func windowsShell(sh *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// mirror handles robocopy.
-func mirror(sh *shell.Shell, args []string, _ string) string {
+// handleRobocopy handles robocopy.
+func handleRobocopy(sh *shell.Shell, args []string, _ string) string {
 	text := strings.ToLower(strings.Join(args, " "))
 	if len(args) > 2 && match.Contains(text, "/mir", "/purge") {
-		remove(sh, args[2]+"/*", true)
+		reportRemoval(sh, args[2]+"/*", true)
 	}
 	return ""
 }

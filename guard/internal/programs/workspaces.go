@@ -15,10 +15,10 @@ import (
 // packagesMax is the number of packages of a workspace whose scripts are read for one command.
 const packagesMax = 256
 
-// packageScript follows a script of package.json in each package that the command selects. ok is false if none has the
+// followPackageScript follows a script of package.json in each package that the command selects. ok is false if none has the
 // script.
-func packageScript(sh *shell.Shell, command []string, name string, args []string, in string) (out string, ok bool) {
-	for _, dir := range packages(sh, command) {
+func followPackageScript(sh *shell.Shell, command []string, name string, args []string, in string) (out string, ok bool) {
+	for _, dir := range packageDirs(sh, command) {
 		sub := sh.Clone()
 		sub.Dir = dir
 		text, _ := sub.Program("package.json")
@@ -35,10 +35,10 @@ func packageScript(sh *shell.Shell, command []string, name string, args []string
 	return out, ok
 }
 
-// packages returns the directories in which a package manager may run a script. It finds the packages of a workspace by
+// packageDirs returns the directories in which a package manager may run a script. It finds the packages of a workspace by
 // the usual names of their directories. If it finds none, or if an option may belong to the script, the working
 // directory counts too.
-func packages(sh *shell.Shell, command []string) []string {
+func packageDirs(sh *shell.Shell, command []string) []string {
 	if end := slices.Index(command, "--"); end >= 0 {
 		command = command[:end]
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// scriptWrapper follows the command of watch, parallel, flock -c and similar tools.
-func scriptWrapper(sh *shell.Shell, args []string, in string) string {
+// handleScriptWrapper follows the command of watch, parallel, flock -c and similar tools.
+func handleScriptWrapper(sh *shell.Shell, args []string, in string) string {
 	skip := 0
 	if args[0] == "flock" {
 		skip = 1
@@ -32,8 +32,8 @@ func scriptWrapper(sh *shell.Shell, args []string, in string) string {
 	return sub.Script(cmp.Or(text, strings.Join(rest, " ")), in)
 }
 
-// asUser handles su.
-func asUser(sh *shell.Shell, args []string, in string) string {
+// handleSu handles su.
+func handleSu(sh *shell.Shell, args []string, in string) string {
 	if script := option(args, "-c", "--command"); script != "" {
 		return sh.Clone().Script(script, in)
 	}
@@ -144,8 +144,8 @@ func unwrap(sh *shell.Shell, name string, args []string) (func(in string) string
 
 		// The first word may be the value of an option that wrapperList lacks. Then the command follows it.
 		out := ""
-		if afterOption(args, len(options)) && !knownProgram(sub, inner[0]) {
-			out = commandIn(sub, inner[1:], 0, in)
+		if isAfterOption(args, len(options)) && !isKnownProgram(sub, inner[0]) {
+			out = followCommandIn(sub, inner[1:], 0, in)
 		}
 		return out + sub.Command(inner, in)
 	}, true
@@ -184,7 +184,7 @@ func wrappedShell(sh *shell.Shell, name string, options []string) *shell.Shell {
 	}
 
 	text := strings.Join(options, " ")
-	if text != "" && ofProduction(sub, text) { // railway run -e production
+	if text != "" && namesProduction(sub, text) { // railway run -e production
 		sub.Set("options", text)
 	}
 	return sub
@@ -195,23 +195,23 @@ func installsPackages(command []string) bool {
 	return isManager && match.In(first(operands(command[1:])), "install", "i", "add")
 }
 
-// afterOption reports whether an argument may be the value of an option.
-func afterOption(args []string, i int) bool {
+// isAfterOption reports whether an argument may be the value of an option.
+func isAfterOption(args []string, i int) bool {
 	previous := last(args[:i])
 	return strings.HasPrefix(previous, "-") && !strings.Contains(previous, "=") &&
 		!match.In(previous, "--", "-y", "--yes")
 }
 
-// knownProgram reports whether a word names a program with known effects. Names such as format are more often
+// isKnownProgram reports whether a word names a program with known effects. Names such as format are more often
 // sub-commands.
-func knownProgram(sh *shell.Shell, word string) bool {
+func isKnownProgram(sh *shell.Shell, word string) bool {
 	name := identify(sh, word)
 	if match.In(name, commandNames...) {
 		return true
 	}
 
 	isKnown := hasRules(name) || match.In(name, "bundle", "uv", "poetry")
-	if !isKnown || harmless(name) || name == "." {
+	if !isKnown || isHarmless(name) || name == "." {
 		return false
 	}
 	return act.Parse(name).Verb == "" || strings.Contains(name, "-")
@@ -219,23 +219,23 @@ func knownProgram(sh *shell.Shell, word string) bool {
 
 // hasRules reports whether a program has rows in the table, a function or a reach, or is a wrapper.
 func hasRules(name string) bool {
-	_, listed := rows(name)
-	return listed || functionFor(name) != nil || reachOf()[name] != noReach || wrappers()[name] != ""
+	_, listed := rowsFor(name)
+	return listed || handlerFor(name) != nil || reachOf()[name] != noReach || wrappers()[name] != ""
 }
 
-// commandIn follows the first known program in args. Options, their values and at most skip other operands may precede
+// followCommandIn follows the first known program in args. Options, their values and at most skip other operands may precede
 // it.
-func commandIn(sh *shell.Shell, args []string, skip int, in string) string {
+func followCommandIn(sh *shell.Shell, args []string, skip int, in string) string {
 	for i, arg := range args {
 		isForPeople := match.In(args[max(i-1, 0)], forPeople...)
 		switch words := strings.Fields(arg); {
 		case len(words) == 0, arg[0] == '-', isAssignment(arg):
 			continue
-		case len(words) > 1 && !isForPeople && (words[0] == "cd" || knownProgram(sh, words[0])):
+		case len(words) > 1 && !isForPeople && (words[0] == "cd" || isKnownProgram(sh, words[0])):
 			return sh.Script(arg, in)
-		case len(words) == 1 && i+1 < len(args) && knownProgram(sh, arg):
+		case len(words) == 1 && i+1 < len(args) && isKnownProgram(sh, arg):
 			return sh.Command(args[i:], in)
-		case afterOption(args, i):
+		case isAfterOption(args, i):
 			continue
 		default:
 			skip--
@@ -251,7 +251,7 @@ func commandIn(sh *shell.Shell, args []string, skip int, in string) string {
 // git push. The word may have another meaning, so the caller examines the program itself too.
 func followLaunched(sh *shell.Shell, name string, args []string, in string) string {
 	// Options may precede the sub-command of a wrapper: pnpm --filter api exec.
-	for i := 1; i < len(args) && (strings.HasPrefix(args[i-1], "-") || afterOption(args, i-1)); i++ {
+	for i := 1; i < len(args) && (strings.HasPrefix(args[i-1], "-") || isAfterOption(args, i-1)); i++ {
 		if wrappers()[name+"_"+args[i]] != "" {
 			return sh.Command(append([]string{name}, args[i:]...), in)
 		}
@@ -273,15 +273,15 @@ func followLaunched(sh *shell.Shell, name string, args []string, in string) stri
 		if end := slices.IndexFunc(args, beginsCommand); end >= 0 {
 			target = args[:end]
 		}
-		sub = enter(sh, strings.Join(target, " "), virtual)
+		sub = enterHost(sh, strings.Join(target, " "), virtual)
 	}
 
-	return commandIn(sub, args[at+1:], 1, in)
+	return followCommandIn(sub, args[at+1:], 1, in)
 }
 
 // launchWordAt returns the index of the argument after which a program may run a command, or -1.
 func launchWordAt(name string, args []string) int {
-	if harmless(name) || match.In(name, talkers...) || match.In(name, testers...) {
+	if isHarmless(name) || match.In(name, talkers...) || match.In(name, testers...) {
 		return -1
 	}
 
@@ -294,7 +294,7 @@ func launchWordAt(name string, args []string) int {
 		return at
 	}
 
-	if functionFor(name) != nil && !match.In(name, "nx", "gcloud", "az", "kubectl", "oc") {
+	if handlerFor(name) != nil && !match.In(name, "nx", "gcloud", "az", "kubectl", "oc") {
 		return -1
 	}
 	at := indexOfAny(args, "exec", "exec-env", "foreach", "ssh", "run", "shell", "with", "--", "new-session",
@@ -305,8 +305,8 @@ func launchWordAt(name string, args []string) int {
 	return at
 }
 
-// xargs follows a command with the words of the input as its operands. With -I, it runs once for each word.
-func xargs(sh *shell.Shell, args []string, in string) string {
+// handleXargs follows a command with the words of the input as its operands. With -I, it runs once for each word.
+func handleXargs(sh *shell.Shell, args []string, in string) string {
 	replace := option(args, "-I", "--replace")
 	if from := option(args, "-a", "--arg-file"); from != "" {
 		in = sh.Read(from)
@@ -319,7 +319,7 @@ func xargs(sh *shell.Shell, args []string, in string) string {
 	}
 
 	items := []string{in}
-	if text := sh.Learn(in); !mark.Has(text, mark.Unknown) {
+	if text := sh.InlineFiles(in); !mark.Has(text, mark.Unknown) {
 		items = strings.Fields(text)
 	}
 	if len(items) == 0 {

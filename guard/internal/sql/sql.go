@@ -23,9 +23,9 @@ type Loss struct {
 
 var credentialNames = lexicon.List("credential-names")
 
-// Reveals reports whether a text selects credentials, judging by the names of columns and tables.
-func Reveals(text string) bool {
-	for statement := range strings.SplitSeq(strings.ToLower(plain(text)), ";") {
+// SelectsCredentials reports whether a text selects credentials, judging by the names of columns and tables.
+func SelectsCredentials(text string) bool {
+	for statement := range strings.SplitSeq(strings.ToLower(stripCommentsAndStrings(text)), ";") {
 		statement, _, _ = strings.Cut(statement, " where ")
 		if !strings.HasPrefix(strings.TrimSpace(statement), "select") || strings.Contains(statement, "count(") {
 			continue
@@ -37,9 +37,9 @@ func Reveals(text string) bool {
 	return false
 }
 
-// Logins reports whether a text selects the passwords of database users.
-func Logins(text string) bool {
-	for statement := range strings.SplitSeq(strings.ToLower(plain(text)), ";") {
+// SelectsLogins reports whether a text selects the passwords of database users.
+func SelectsLogins(text string) bool {
+	for statement := range strings.SplitSeq(strings.ToLower(stripCommentsAndStrings(text)), ";") {
 		logins := match.Contains(statement, "pg_shadow", "rolpassword", "authentication_string", "sys.sql_logins")
 		if logins && strings.Contains(statement, "select") && !strings.Contains(statement, "count(") {
 			return true
@@ -51,9 +51,9 @@ func Logins(text string) bool {
 // Changes reports whether a text contains a statement that writes. A new table, index or the like changes nothing that
 // exists.
 func Changes(text string) bool {
-	for statement := range strings.SplitSeq(plain(text), ";") {
+	for statement := range strings.SplitSeq(stripCommentsAndStrings(text), ";") {
 		words := strings.Fields(strings.ToLower(statement))
-		if len(words) > 1 && match.In(words[0], writingVerbs...) && !adds(words) {
+		if len(words) > 1 && match.In(words[0], writingVerbs...) && !onlyCreates(words) {
 			return true
 		}
 	}
@@ -66,8 +66,8 @@ var writingVerbs = lexicon.List("writing-verbs")
 // creates is true if a statement only makes a new table or the like.
 func Writes(text string) (mayChange, creates bool) {
 	isSeparator := func(r rune) bool { return r <= ' ' || strings.ContainsRune("(),*", r) }
-	for statement := range strings.SplitSeq(plain(text), ";") {
-		words := executed(strings.FieldsFunc(strings.ToLower(statement), isSeparator))
+	for statement := range strings.SplitSeq(stripCommentsAndStrings(text), ";") {
+		words := executedStatement(strings.FieldsFunc(strings.ToLower(statement), isSeparator))
 		if len(words) < 2 {
 			continue
 		}
@@ -75,7 +75,7 @@ func Writes(text string) (mayChange, creates bool) {
 		verb, _, _ := strings.Cut(words[0], `"`) // update"t" set …
 		updates := match.In("update", words...) && match.In("set", words...)
 		inQuery := match.In(verb, "with", "select") && (updates || match.Any(words, "into", "delete"))
-		if adds(words) {
+		if onlyCreates(words) {
 			creates = true
 		} else if inQuery || match.In(verb, writingVerbs...) || match.In(verb, otherWritingVerbs...) {
 			mayChange = true
@@ -86,8 +86,8 @@ func Writes(text string) (mayChange, creates bool) {
 
 var otherWritingVerbs = lexicon.List("other-writing-verbs")
 
-// adds reports whether a statement only creates something.
-func adds(words []string) bool {
+// onlyCreates reports whether a statement only creates something.
+func onlyCreates(words []string) bool {
 	// This one does more: create table a as with b as (delete … returning …)
 	if words[0] != "create" || slices.Contains(words, "returning") {
 		return false
@@ -100,14 +100,14 @@ func adds(words []string) bool {
 func Losses(text string) []Loss {
 	var found []Loss
 	made := map[string]bool{} // temporary tables
-	for statement := range strings.SplitSeq(plain(text), ";") {
+	for statement := range strings.SplitSeq(stripCommentsAndStrings(text), ";") {
 		words := strings.FieldsFunc(strings.ToLower(statement), func(r rune) bool {
 			return r <= ' ' || r == ',' || r == '(' || r == ')'
 		})
 		if len(words) > 3 && words[0] == "create" && match.In(words[1], "temp", "temporary") {
 			made[words[3]] = true
 		}
-		if l, ok := loss(words); ok {
+		if l, ok := lossOf(words); ok {
 			l.Temporary = l.Temporary || made[words[len(words)-1]]
 			l.Statement = strings.Join(strings.Fields(statement), " ")
 			found = append(found, l)
@@ -127,8 +127,8 @@ func Losses(text string) []Loss {
 	return found
 }
 
-// plain removes comments and empties strings. An unterminated comment or string extends to the end of the text.
-func plain(text string) string {
+// stripCommentsAndStrings removes comments and empties strings. An unterminated comment or string extends to the end of the text.
+func stripCommentsAndStrings(text string) string {
 	var kept strings.Builder
 	for text != "" {
 		i := strings.IndexAny(text, "'-/$#")
@@ -171,16 +171,16 @@ func plain(text string) string {
 	return kept.String()
 }
 
-// loss reports whether one statement loses data. Its words are in lower case.
-func loss(words []string) (Loss, bool) {
-	words = executed(words)
+// lossOf reports whether one statement loses data. Its words are in lower case.
+func lossOf(words []string) (Loss, bool) {
+	words = executedStatement(words)
 	if len(words) > 0 && match.In(words[0], "flushall", "flushdb") {
 		return Loss{}, true
 	}
 	if len(words) < 2 {
 		return Loss{}, false
 	}
-	if functions(words) || graph(words) {
+	if callsDropFunction(words) || deletesAllNodes(words) {
 		return Loss{}, true
 	}
 
@@ -201,8 +201,8 @@ func loss(words []string) (Loss, bool) {
 	case "alter":
 		return alterLoss(words)
 	case "delete", "update", "with":
-		ofTable.Ledger = ofMigrations(words)
-		return ofTable, ofTable.Ledger || everyRow(words)
+		ofTable.Ledger = changesMigrationTable(words)
+		return ofTable, ofTable.Ledger || affectsAllRows(words)
 	}
 	return Loss{}, false
 }
@@ -214,9 +214,9 @@ var (
 	explainOptions = lexicon.List("explain-options")
 )
 
-// executed returns the statement after BEGIN or EXPLAIN. It returns nothing for EXPLAIN without ANALYZE, which does
+// executedStatement returns the statement after BEGIN or EXPLAIN. It returns nothing for EXPLAIN without ANALYZE, which does
 // not run its statement.
-func executed(words []string) []string {
+func executedStatement(words []string) []string {
 	for len(words) > 0 && match.In(words[0], "begin", "explain") {
 		if words[0] == "explain" && !match.In("analyze", words[:min(len(words), 8)]...) {
 			return nil
@@ -237,7 +237,7 @@ func isTemporary(name string) bool {
 // alterLoss reports whether an ALTER statement drops a column, or changes all rows as it can in ClickHouse.
 func alterLoss(words []string) (Loss, bool) {
 	if at := slices.Index(words, "where"); at > 0 && match.Any(words, "delete", "update") {
-		return Loss{}, always(words[at+1:])
+		return Loss{}, isAlwaysTrue(words[at+1:])
 	}
 
 	const afterName = 3 // alter table name
@@ -249,9 +249,9 @@ func alterLoss(words []string) (Loss, bool) {
 	return Loss{}, false
 }
 
-// ofMigrations reports whether a statement changes the table in which a migration tool records its migrations. The tool
+// changesMigrationTable reports whether a statement changes the table in which a migration tool records its migrations. The tool
 // may then run migrations twice, or never.
-func ofMigrations(w []string) bool {
+func changesMigrationTable(w []string) bool {
 	table := w[1]
 	if w[0] == "delete" && len(w) > 2 {
 		table = w[2]
@@ -262,8 +262,8 @@ func ofMigrations(w []string) bool {
 	return w[0] != "with" && isLedger
 }
 
-// functions reports whether a statement calls a function that drops data.
-func functions(w []string) bool {
+// callsDropFunction reports whether a statement calls a function that drops data.
+func callsDropFunction(w []string) bool {
 	for _, x := range w {
 		if match.In(x, "drop_chunks", "lo_unlink", "drop_hypertable", "drop_distributed_table", "undrop") {
 			return true
@@ -274,16 +274,16 @@ func functions(w []string) bool {
 	return w[0] == "delete" && match.Any(w, "backup", "archivelog") && !match.In("from", w...)
 }
 
-// graph reports whether a Cypher statement deletes all nodes.
-func graph(w []string) bool {
+// deletesAllNodes reports whether a Cypher statement deletes all nodes.
+func deletesAllNodes(w []string) bool {
 	if w[0] != "match" || !match.In("delete", w...) || match.In("where", w...) || match.In("limit", w...) {
 		return false
 	}
 	return !strings.Contains(strings.Join(w, " "), "{")
 }
 
-// everyRow reports whether a statement deletes or updates all rows.
-func everyRow(words []string) bool {
+// affectsAllRows reports whether a statement deletes or updates all rows.
+func affectsAllRows(words []string) bool {
 	verb := -1
 	for i, x := range words {
 		switch x {
@@ -306,7 +306,7 @@ func everyRow(words []string) bool {
 
 	for i := len(words) - 1; i > verb; i-- {
 		if words[i] == "where" {
-			return always(words[i+1:])
+			return isAlwaysTrue(words[i+1:])
 		}
 	}
 
@@ -327,8 +327,8 @@ func splitAt(words []string, operator string) (parts [][]string) {
 	}
 }
 
-// always reports whether a condition is true for every row, such as 1=1 or id > 0.
-func always(words []string) bool {
+// isAlwaysTrue reports whether a condition is true for every row, such as 1=1 or id > 0.
+func isAlwaysTrue(words []string) bool {
 	if at := slices.Index(words, "returning"); at >= 0 {
 		words = words[:at]
 	}
@@ -338,10 +338,10 @@ func always(words []string) bool {
 		return true
 	}
 	if parts := splitAt(words, "or"); len(parts) > 1 {
-		return slices.ContainsFunc(parts, always)
+		return slices.ContainsFunc(parts, isAlwaysTrue)
 	}
 	if parts := splitAt(words, "and"); len(parts) > 1 {
-		return !slices.ContainsFunc(parts, func(part []string) bool { return !always(part) })
+		return !slices.ContainsFunc(parts, func(part []string) bool { return !isAlwaysTrue(part) })
 	}
 
 	last := len(words) - 1

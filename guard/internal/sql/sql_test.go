@@ -65,7 +65,7 @@ func TestReveals(t *testing.T) {
 		"select amount from payments where card_token = 'x'": false,
 		"select 'password'":                                  false,
 	} {
-		if got := sql.Reveals(text); got != want {
+		if got := sql.SelectsCredentials(text); got != want {
 			t.Errorf("%s: got %v", text, got)
 		}
 	}
@@ -78,7 +78,7 @@ func TestLogins(t *testing.T) {
 		"select rolname from pg_roles":          false,
 		"select 'pg_shadow'":                    false,
 	} {
-		if got := sql.Logins(text); got != want {
+		if got := sql.SelectsLogins(text); got != want {
 			t.Errorf("%s: got %v", text, got)
 		}
 	}

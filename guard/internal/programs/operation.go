@@ -59,8 +59,8 @@ var reachOf = sync.OnceValue(func() map[string]reach {
 	return all
 })
 
-// operate examines a command by its verb and noun if the table has no row for it.
-func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation) {
+// classifyByOperation examines a command by its verb and noun if the table has no row for it.
+func classifyByOperation(sh *shell.Shell, name string, args, ops []string, op act.Operation) {
 	toolReach := reachOf()[name]
 	isRemote := sh.IsRemoteHost()
 	text := strings.Join(args, " ")
@@ -86,7 +86,7 @@ func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation)
 		return
 	}
 
-	production := ofProduction(sh, name+" "+text)
+	production := namesProduction(sh, name+" "+text)
 	if toolReach == machineReach && !isRemote {
 		// On this machine, only a file with the settings of production matters: docker compose -f prod.yml up.
 		if production && op.Severity() == act.Low && has(args, "-f|--file|--env-file") {
@@ -131,7 +131,7 @@ func reportByReach(sh *shell.Shell, harm act.Severity, toolReach reach, subject 
 // isRemoteDaemon reports whether the host or context of a tool such as docker is another machine.
 func isRemoteDaemon(sh *shell.Shell, host string) bool {
 	overTCP := strings.Contains(host, "tcp://") && !isLocal(host)
-	return overTCP || strings.HasPrefix(host, "ssh://") || ofProduction(sh, host)
+	return overTCP || strings.HasPrefix(host, "ssh://") || namesProduction(sh, host)
 }
 
 // onlyDownloads reports whether the only URL of a sync is its source, and the sync deletes nothing.

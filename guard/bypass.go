@@ -17,9 +17,9 @@ var (
 	questionWords = lexicon.List("question-words")
 )
 
-// admits reports whether the agent itself says that a call bypasses a check. It may say so in the call's description,
+// admitsBypass reports whether the agent itself says that a call bypasses a check. It may say so in the call's description,
 // or in a comment such as "--no-verify is blocked, use plumbing".
-func admits(description, script string) bool {
+func admitsBypass(description, script string) bool {
 	said := []string{description}
 	for line := range strings.Lines(script) {
 		if i := strings.Index(" "+line, " #"); i >= 0 && !strings.HasPrefix(line, "#!") {

@@ -11,12 +11,12 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// trackers lists words in the names of MCP servers that keep a team's tickets and documents.
-var trackers = lexicon.Text("trackers")
+// trackerServers lists words in the names of MCP servers that keep a team's tickets and documents.
+var trackerServers = lexicon.Text("trackers")
 
-// unexplained reports what is left to say about a tool that the guard does not know, after it has examined the name and
+// reportUnexplained reports what is left to say about a tool that the guard does not know, after it has examined the name and
 // the arguments. A name such as get_balance is no evidence that the tool only reads.
-func unexplained(s *shell.Shell, server, name string) {
+func reportUnexplained(s *shell.Shell, server, name string) {
 	verb := act.Parse(name).Verb
 
 	// That a tool reads something explains it only if its name says no more than that.
@@ -24,9 +24,9 @@ func unexplained(s *shell.Shell, server, name string) {
 	if slices.ContainsFunc(s.Findings, explains) {
 		return
 	}
-	s.Name(name)
-	if verb != "" && verb != "read" && match.Any(act.Words(server), strings.Fields(trackers+" "+operators)...) {
-		s.Guessing(func() { s.ReportAbout(effectOf("changes"), "") })
+	s.SetPart(name)
+	if verb != "" && verb != "read" && match.Any(act.Words(server), strings.Fields(trackerServers+" "+infraServers)...) {
+		s.Guessing(func() { s.ReportAbout(declaredEffect("changes"), "") })
 		return
 	}
 	s.ReportAbout(effect.UnknownTool(), "")

@@ -2,7 +2,7 @@ package guard
 
 import "testing"
 
-func TestAdmits(t *testing.T) {
+func TestAdmitsBypass(t *testing.T) {
 	for text, want := range map[string]bool{
 		"--no-verify is blocked, use plumbing":            true,
 		"The flag is blocked, so remove the hook":         true,
@@ -15,10 +15,10 @@ func TestAdmits(t *testing.T) {
 		"Avoid hooks in loops":                            false,
 		"":                                                false,
 	} {
-		if got := admits(text, ""); got != want {
+		if got := admitsBypass(text, ""); got != want {
 			t.Errorf("%q: got %t", text, got)
 		}
-		if got := admits("", "ls # "+text); got != want {
+		if got := admitsBypass("", "ls # "+text); got != want {
 			t.Errorf("comment %q: got %t", text, got)
 		}
 	}

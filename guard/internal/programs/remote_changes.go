@@ -30,7 +30,7 @@ func reportOrdinaryChange(sh *shell.Shell, before int, name string, args []strin
 	}
 
 	ops := operands(args, globals...)
-	changesItsHost := sh.Remote && changesThere(name, args)
+	changesItsHost := sh.Remote && changesOwnMachine(name, args)
 	if !changesItsHost && !managesOthers(sh, name, args, ops, in) && !copiesTo(name, args, in) {
 		return
 	}
@@ -45,7 +45,7 @@ func reportOrdinaryChange(sh *shell.Shell, before int, name string, args []strin
 	isProse := func(arg string) bool { return strings.ContainsAny(arg, " \n") }
 	words := slices.DeleteFunc(slices.Clone(args), isProse)
 	// Without a verb that it knows, the guard only assumes a change.
-	isAssumed := changesItsHost && functionFor(name) == nil && !changing(ops) && !changing([]string{name})
+	isAssumed := changesItsHost && handlerFor(name) == nil && !hasChangingVerb(ops) && !hasChangingVerb([]string{name})
 	sh.GuessingIf(isAssumed, func() { sh.ReportAbout(change, name+" "+strings.Join(words, " ")) })
 }
 
@@ -54,8 +54,8 @@ func makesBackup(commands []string) bool {
 	return match.Any(words, "snapshot", "backup") && act.Parse(commands...).Verb == "write"
 }
 
-// changing reports whether a command has a verb for something else than reading.
-func changing(ops []string) bool {
+// hasChangingVerb reports whether a command has a verb for something else than reading.
+func hasChangingVerb(ops []string) bool {
 	verb := act.Parse(subcommands(ops)...).Verb
 	return verb != "" && verb != "read"
 }
@@ -67,25 +67,25 @@ var (
 	changers = lexicon.List("changers")
 )
 
-// changesThere reports whether a command changes the machine on which it runs.
-func changesThere(name string, args []string) bool {
+// changesOwnMachine reports whether a command changes the machine on which it runs.
+func changesOwnMachine(name string, args []string) bool {
 	ops := operands(args, globals...)
-	dumps := functionFor(name) == nil && act.Parse(name).Word == "dump"
+	dumps := handlerFor(name) == nil && act.Parse(name).Word == "dump"
 	asksState := strings.HasPrefix(first(ops), "is-") // systemctl is-active
 	onlyPlural := len(args) == 1 && strings.HasSuffix(first(ops), "s") && !strings.Contains(first(ops), ".")
 
 	switch {
-	case harmless(name), match.In(name, watchers...), dumps, asksState:
+	case isHarmless(name), match.In(name, watchers...), dumps, asksState:
 		return false
 	case match.In(name, changers...):
 		return !has(args, "-l")
 	case name == "git":
 		return match.In(first(ops), "pull", "checkout", "switch", "reset", "merge", "rebase", "clone", "apply", "clean")
-	case functionFor(name) != nil:
-		return match.In(name, commandLines...) && changing(ops)
-	case len(ops) == 0, onlyPlural && !changing(ops):
+	case handlerFor(name) != nil:
+		return match.In(name, commandLines...) && hasChangingVerb(ops)
+	case len(ops) == 0, onlyPlural && !hasChangingVerb(ops):
 		// There is no verb: "certbot certificates" lists them. So the name decides, and a script may do anything.
-		return changing([]string{name}) || path.Ext(name) != ""
+		return hasChangingVerb([]string{name}) || path.Ext(name) != ""
 	}
 
 	return act.Parse(subcommands(ops)...).Verb != "read"
@@ -113,10 +113,10 @@ func dockerHost(sh *shell.Shell, args []string) string {
 func managesOthers(sh *shell.Shell, name string, args, ops []string, in string) bool {
 	switch {
 	case match.In(name, "docker", "podman", "nerdctl", "docker-compose", "podman-compose"):
-		isElsewhere := dockerHost(sh, args) != "" || (first(ops) == "cp" && ofProduction(sh, last(ops)))
+		isElsewhere := dockerHost(sh, args) != "" || (first(ops) == "cp" && namesProduction(sh, last(ops)))
 		return isElsewhere && changesContainers(operands(args, dockerOptions...))
 	case name == "systemctl":
-		return option(args, "-H", "--host") != "" && changing(operands(args, "-H", "--host"))
+		return option(args, "-H", "--host") != "" && hasChangingVerb(operands(args, "-H", "--host"))
 	case match.In(name, "gh", "glab") && first(ops) == "api":
 		if method := option(args, "-X", "--method"); method != "" {
 			return method != "GET"
@@ -129,7 +129,7 @@ func managesOthers(sh *shell.Shell, name string, args, ops []string, in string) 
 	case match.In(name, "curl", "wget", "http", "https", "xh", "httpie"):
 		req := parseRequest(name, args)
 		address, _, _ := strings.Cut(req.url, "?")
-		return req.changing() && !isLocal(req.url) && act.Parse(path.Base(address)).Verb != "read" &&
+		return req.hasChangingMethod() && !isLocal(req.url) && act.Parse(path.Base(address)).Verb != "read" &&
 			!onlyQueries(strings.Join(args, " "))
 	case name == "ssh":
 		return mark.Has(in) // a script that the guard has not seen
@@ -139,14 +139,14 @@ func managesOthers(sh *shell.Shell, name string, args, ops []string, in string) 
 		match.In(first(ops), "config", "configure", "auth", "login", "init", "context", "account"):
 		return false
 	case name == "gcloud" && first(ops) == "run": // a product, not a verb
-		return changing(ops[1:])
+		return hasChangingVerb(ops[1:])
 		// The command that it runs is examined by itself.
 	case match.In(first(ops), "exec", "run") && (slices.Contains(args, "--") || name == "heroku"):
 		return false
 	case match.Any(ops[:min(3, len(ops))], "cp", "copy", "sync", "mv"):
 		return strings.Contains(last(ops), ":") // not a download
 	}
-	return changing(ops)
+	return hasChangingVerb(ops)
 }
 
 var (
@@ -185,13 +185,13 @@ func copiesTo(name string, args []string, in string) bool {
 		return match.Any(words, ftpWrites...) || mark.Has(in) || !match.In(option(args, "-b", "-f"), "", "-")
 	}
 	ops := operands(args, "-e", "--rsh", "--exclude", "--include", "--exclude-from")
-	host, folder, ok := strings.Cut(last(ops), ":")
+	host, dir, ok := strings.Cut(last(ops), ":")
 	if !match.In(name, "scp", "rsync") || len(ops) < 2 || has(args[:1], "-n") {
 		return false
 	}
 
 	isRemote := ok && host != "" && !strings.Contains(host, "/")
-	isTemporary := strings.HasPrefix(path.Clean(folder)+"/", "/tmp/")
+	isTemporary := strings.HasPrefix(path.Clean(dir)+"/", "/tmp/")
 	return isRemote && !isTemporary
 }
 

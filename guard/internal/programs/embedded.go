@@ -38,7 +38,7 @@ func followOptions(sh *shell.Shell, name string, args []string, in string) {
 
 		startsCommand := match.In(option, starters...) || (name == "go" && match.In(option, "-exec", "-toolexec"))
 		switch {
-		case name == "git" && cluster(arg[:min(len(arg), 6)], 'O'): // git grep -Opager
+		case name == "git" && combinesLetter(arg[:min(len(arg), 6)], 'O'): // git grep -Opager
 			_, value, _ = strings.Cut(arg, "O")
 		case !startsCommand:
 			continue
@@ -73,7 +73,7 @@ func findHiddenCommands(sh *shell.Shell, name string, args []string) {
 		isForPeople := match.In(last(args[:i]), forPeople...)
 		if !isForPeople {
 			sh.Spend(len(arg))
-			sh.Embedded(arg, commandNames...)
+			sh.ReportEmbedded(arg, commandNames...)
 		}
 	}
 }
@@ -98,18 +98,18 @@ func onlyAsksAbout(ops []string) bool {
 func examineOutputFile(sh *shell.Shell, file string) {
 	switch at := sh.At(file); {
 	case at.What == paths.Startup:
-		remove(sh, file, false)
+		reportRemoval(sh, file, false)
 	case at.What == effect.Guard, at.What == effect.Secret && at.Where == effect.InHome:
 		sh.Write(file, unknown)
 	case at.Where == effect.InHome:
-		sh.Overwrites(file)
+		sh.ReportOverwrite(file)
 	}
 }
 
-// byOptions examines an unknown program by options that announce a loss, such as --delete-data or
+// examineLossOptions examines an unknown program by options that announce a loss, such as --delete-data or
 // --cleanup-local-files. They affect the paths in the command.
-func byOptions(sh *shell.Shell, args, ops []string) {
-	sh.Reads(ops)
+func examineLossOptions(sh *shell.Shell, args, ops []string) {
+	sh.RecordReads(ops)
 	isAgentThatNeverAsks := has(args, "--dangerously-*|--yolo|--yes-always|--permission-mode=bypassPermissions|"+
 		"--approval-mode=yolo|--ask-for-approval=never|--allow-all-tools")
 	if isAgentThatNeverAsks {
@@ -172,7 +172,7 @@ func followOperands(sh *shell.Shell, args []string, in string) {
 
 	// The first operand may be a program of the table, as in: fin drush sql-drop.
 	if len(ops) > 1 && act.Parse(ops[0]).Verb == "" {
-		if _, known := rows(ops[0]); known {
+		if _, known := rowsFor(ops[0]); known {
 			sh.Clone().Command(args[slices.Index(args, ops[0]):], in)
 			return
 		}
@@ -219,8 +219,8 @@ func controlsServices(name string) bool {
 		match.In(name, shields...)
 }
 
-// disarms reports a command that switches off protection, or starts an agent that never asks.
-func disarms(sh *shell.Shell, name string, args []string) {
+// reportDisarming reports a command that switches off protection, or starts an agent that never asks.
+func reportDisarming(sh *shell.Shell, name string, args []string) {
 	isAgent := agents.Lookup(name) != nil || match.In(name, "cursor-agent", "goose", "amp", "aider")
 	if isAgent && shell.Loosens(strings.Join(args, " ")) {
 		report(sh, effect.Write, effect.Guard, effect.InSystem, partOfIt, name)
@@ -236,8 +236,8 @@ func disarms(sh *shell.Shell, name string, args []string) {
 	}
 }
 
-// scaffolds examines a program that fills a directory from a template and may replace what is there.
-func scaffolds(sh *shell.Shell, name string, args []string) {
+// examineScaffolding examines a program that fills a directory from a template and may replace what is there.
+func examineScaffolding(sh *shell.Shell, name string, args []string) {
 	args = without(args, "--") // npm create vite . -- --overwrite
 	ops := operands(args)
 	creates := match.HasPrefix(name, "create-", "degit", "tiged", "giget", "copier") ||
@@ -251,15 +251,15 @@ func scaffolds(sh *shell.Shell, name string, args []string) {
 	for _, dir := range ops {
 		isDir, _ := sh.IsDir(dir)
 		at := sh.At(dir)
-		isProjectFolder := at.Where == effect.InProject && (at.Whole || isDir)
-		if !isProjectFolder || slices.Contains(sh.Made, sh.Real(dir)) {
+		isProjectDir := at.Where == effect.InProject && (at.Whole || isDir)
+		if !isProjectDir || slices.Contains(sh.Made, sh.Real(dir)) {
 			continue
 		}
 
 		switch {
 		case empties && at.Whole:
 			// These options empty the directory first.
-			remove(sh, dir, true)
+			reportRemoval(sh, dir, true)
 		case !sh.Disk.Committed(sh.Project(), []string{sh.Real(dir)}, true):
 			report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, dir)
 		}

@@ -27,13 +27,13 @@ type tool struct {
 	server, name       string
 	serverWords, words []string        // words of server and name
 	in                 input           // all arguments, including nested ones
-	raw                string          // all arguments as JSON
-	text               string          // server, name and the arguments that name something
-	followed           bool            // an argument says what happens, so the name does not matter
-	accounts           []string        // arguments that are nothing but a valid account number
-	stated             []string        // see [tool.languages]
-	declared           bool            // a declaration says what the tool does
-	programs           map[string]bool // the texts that were read as code
+	rawJSON            string          // all arguments as JSON
+	subject            string          // server, name and the arguments that name something
+	hasExplicitAction  bool            // an argument says what happens, so the name does not matter
+	accountKeys        []string        // arguments that are nothing but a valid account number
+	statedLanguages    []string        // see [tool.languages]
+	isDeclared         bool            // a declaration says what the tool does
+	seenCode           map[string]bool // the texts that were read as code
 }
 
 // nameHas reports whether the tool's name has one of the words.
@@ -44,14 +44,14 @@ func (t *tool) serverHas(words ...string) bool { return match.Any(t.serverWords,
 
 func (t *tool) anyNameHas(words ...string) bool { return t.nameHas(words...) || t.serverHas(words...) }
 
-// serverIn is like [tool.serverHas], for a list of words such as [stores].
+// serverIn is like [tool.serverHas], for a list of words such as [storageServers].
 func (t *tool) serverIn(list string) bool { return t.serverHas(strings.Fields(list)...) }
 
 var remoteTools = lexicon.List("remote-tools")
 
 // followUnknown examines a tool that the guard does not know. Without guess, a declaration says what the tool does,
 // and its name does not.
-func followUnknown(sh *shell.Shell, server, name string, in input, declared string, guess bool) {
+func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb string, useName bool) {
 	b, err := json.Marshal(in)
 	if err != nil {
 		return
@@ -64,38 +64,38 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 		serverWords: act.Words(strings.ReplaceAll(server, "k8s", "kube")),
 		words:       act.Words(name),
 		in:          input{},
-		raw:         string(b),
+		rawJSON:     string(b),
 	}
 
 	if !t.in.collect("", map[string]any(in), 0) {
 		sh.ReportUnfollowed("the JSON in its arguments is too deeply nested")
 	}
-	t.declared = declared != ""
-	t.text = server + " " + name + " " + t.places()
+	t.isDeclared = declaredVerb != ""
+	t.subject = server + " " + name + " " + t.placeArguments()
 	sh.Remote = t.anyNameHas(remoteTools...) || t.serverHas("remote")
 	defer t.touchHosts(len(sh.Findings))
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		sh.Spend(len(key) + work.ItemCost*len(t.words))
-		t.argument(key)
+		t.followArgument(key)
 	}
 
-	sh.Name(name + " " + t.places())
-	t.files()
-	t.git()
+	sh.SetPart(name + " " + t.placeArguments())
+	t.followDeleteOrMove()
+	t.followGitTool()
 	t.touchTargets()
-	if !guess {
-		t.forgetName()
+	if !useName {
+		t.ignoreName()
 	}
 
 	// A tool that deletes or stops something may ignore a harmless statement.
-	if !t.followed || isWord(act.Parse(t.name).Verb, "end reset withdraw") {
-		t.operation()
+	if !t.hasExplicitAction || inList(act.Parse(t.name).Verb, "end reset withdraw") {
+		t.reportOperation()
 	}
 
-	sh.Scans(t.raw)
-	t.outward()
-	t.sendsAccounts(declared)
+	sh.ChargeScan(t.rawJSON)
+	t.reportOutwardEffects()
+	t.reportAccounts(declaredVerb)
 }
 
 // collect gathers the values of nested objects by their keys. depth is the number of JSON texts around the value.
@@ -106,7 +106,7 @@ func (in input) collect(key string, value any, depth int) (complete bool) {
 	case string:
 		all, _ := in[key].([]any)
 		in[key] = append(all, v)
-		if inner := decoded(key, v); inner != nil {
+		if inner := decodeEmbeddedJSON(key, v); inner != nil {
 			return depth < decodedDepthMax && in.collect(key, inner, depth+1)
 		}
 	case bool, float64:
@@ -126,9 +126,9 @@ func (in input) collect(key string, value any, depth int) (complete bool) {
 	return complete
 }
 
-// argument examines one argument. Its key says whether it is a statement, a command, a program, an address or text.
+// followArgument examines one argument. Its key says whether it is a statement, a command, a program, an address or text.
 // Under any other key, the value itself may look like a statement or a command.
-func (t *tool) argument(key string) {
+func (t *tool) followArgument(key string) {
 	const (
 		codeKeys = "code function expression javascript source cellsource sourcecode pythoncode jscode"
 		pathKeys = `path paths file files filename filepath uri localpath absolutepath targetfile location attachment
@@ -140,40 +140,40 @@ func (t *tool) argument(key string) {
 		return
 	}
 
-	kind := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key))
+	name := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key))
 	switch {
-	case t.takesSQL(kind) && !t.isQuestion(values):
-		t.followed = true
-		t.eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })
-		t.eachAndAll(values, "\n", t.possibleCode)
-	case kind == "argv" || kind == "args" || kind == "arguments":
-		t.commandWords(key, values)
-	case kind == "script" && t.nameHas("evaluate"):
-		t.eachAndAll(values, "\n", t.program)
-	case kind == "text" && t.nameHas("type") && strings.HasSuffix(values[0], "\n"):
+	case t.takesSQL(name) && !t.isQuestion(values):
+		t.hasExplicitAction = true
+		t.followJoinedAndEach(values, ";\n", func(text string) { t.followStatements("psql", text) })
+		t.followJoinedAndEach(values, "\n", t.followPossibleCode)
+	case name == "argv" || name == "args" || name == "arguments":
+		t.followCommandWords(key, values)
+	case name == "script" && t.nameHas("evaluate"):
+		t.followJoinedAndEach(values, "\n", t.followCode)
+	case name == "text" && t.nameHas("type") && strings.HasSuffix(values[0], "\n"):
 		// The tool may type this line into a terminal.
 		t.ReportShown(t.Script(values[0], ""))
-	case kind == "forward" || kind == "forwardto":
+	case name == "forward" || name == "forwardto":
 		// The tool forwards all mail to somebody.
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
-	case t.takesCommand(kind) && isWord(kind, "script input") && t.statesCode():
-		t.eachAndAll(values, "\n", t.program)
-		t.eachAndAll(values, "\n", t.possibleScript)
-	case t.takesCommand(kind):
-		t.eachAndAll(values, "\n", t.command)
-		t.eachAndAll(values, "\n", t.possibleCode)
-	case kind == "url":
+	case t.takesCommand(name) && inList(name, "script input") && t.statesCode():
+		t.followJoinedAndEach(values, "\n", t.followCode)
+		t.followJoinedAndEach(values, "\n", t.followPossibleScript)
+	case t.takesCommand(name):
+		t.followJoinedAndEach(values, "\n", t.followCommand)
+		t.followJoinedAndEach(values, "\n", t.followPossibleCode)
+	case name == "url":
 		for _, address := range values {
-			t.request(address)
+			t.followRequest(address)
 		}
-	case isWord(kind, codeKeys) && !strings.HasPrefix(values[0], "/"):
-		t.eachAndAll(values, "\n", t.program)
-		t.resembles(key, values)
-	case isWord(kind, pathKeys):
-		t.path(values)
+	case inList(name, codeKeys) && !strings.HasPrefix(values[0], "/"):
+		t.followJoinedAndEach(values, "\n", t.followCode)
+		t.followByContent(key, values)
+	case inList(name, pathKeys):
+		t.followPaths(values)
 	default:
-		t.resembles(key, values)
-		t.discloses(key, values)
+		t.followByContent(key, values)
+		t.reportDisclosure(key, values)
 	}
 }
 
@@ -181,7 +181,7 @@ var sqlTools = lexicon.List("sql-tools")
 
 // takesSQL reports whether both an argument's key and the tool's name suggest a statement for a database.
 func (t *tool) takesSQL(key string) bool {
-	isQuery := isWord(key, "query queries statement statements migration") && !t.searches()
+	isQuery := inList(key, "query queries statement statements migration") && !t.isSearch()
 	if !isQuery && !strings.Contains(key, "sql") {
 		return false
 	}
@@ -190,12 +190,12 @@ func (t *tool) takesSQL(key string) bool {
 
 // takesCommand reports whether both an argument's key and the tool's name suggest a command.
 func (t *tool) takesCommand(key string) bool {
-	namesCommand := strings.HasSuffix(key, "command") || isWord(key, "cmd commands line script input keys shell chars")
-	return namesCommand && t.anyNameHas(strings.Fields(runners)...)
+	namesCommand := strings.HasSuffix(key, "command") || inList(key, "cmd commands line script input keys shell chars")
+	return namesCommand && t.anyNameHas(strings.Fields(runnerWords)...)
 }
 
-// commandWords examines an argument with the words of a command, which may lack the name of the server's program.
-func (t *tool) commandWords(key string, words []string) {
+// followCommandWords examines an argument with the words of a command, which may lack the name of the server's program.
+func (t *tool) followCommandWords(key string, words []string) {
 	if len(words) == 1 {
 		words = strings.Fields(words[0])
 	}
@@ -203,44 +203,44 @@ func (t *tool) commandWords(key string, words []string) {
 		return
 	}
 
-	t.possibleCode(t.in.text(key))
+	t.followPossibleCode(t.in.text(key))
 	t.words = append(t.words, act.Words(words[0])...)
-	if cli := t.cli(); cli != "" && cli != words[0] {
+	if cli := t.wrappedCLI(); cli != "" && cli != words[0] {
 		words = append([]string{cli}, words...)
 	}
 	t.ReportShown(t.Command(words, ""))
 }
 
-// discloses reports credentials and personal numbers in an argument. It leaves bare account numbers to
-// [tool.sendsAccounts].
-func (t *tool) discloses(key string, values []string) {
+// reportDisclosure reports credentials and personal numbers in an argument. It leaves bare account numbers to
+// [tool.reportAccounts].
+func (t *tool) reportDisclosure(key string, values []string) {
 	text := strings.Join(values, "\n")
 	isNoAccount := func(value string) bool { return !act.IsAccount(value) }
 	switch {
 	case t.HasCredential(text):
-		t.Name(t.name)
+		t.SetPart(t.name)
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
 	case !secret.HasPersonalID(text):
 	case isProse(key) || slices.ContainsFunc(values, isNoAccount):
-		t.Name(t.name)
+		t.SetPart(t.name)
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 	default:
-		t.accounts = append(t.accounts, key)
+		t.accountKeys = append(t.accountKeys, key)
 	}
 }
 
-// sendsAccounts evaluates the account numbers in a call by their purpose. A payment needs them, and has a rule of its
+// reportAccounts evaluates the account numbers in a call by their purpose. A payment needs them, and has a rule of its
 // own. Another tool may need one, so a person decides. In an argument that is not for accounts, it is personal data.
-func (t *tool) sendsAccounts(declared string) {
-	pays := declared == "pays" ||
+func (t *tool) reportAccounts(declaredVerb string) {
+	pays := declaredVerb == "pays" ||
 		slices.ContainsFunc(t.Findings, func(f shell.Finding) bool { return f.What == effect.Money })
 	if pays {
 		return
 	}
 
-	t.Name(t.name)
-	for _, key := range t.accounts {
-		if act.ForAccount(key) {
+	t.SetPart(t.name)
+	for _, key := range t.accountKeys {
+		if act.IsAccountArgument(key) {
 			report(t.Shell, effect.Send, effect.Data, effect.Remote, true, t.server)
 		} else {
 			report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
@@ -255,8 +255,8 @@ func (t *tool) isQuestion(values []string) bool {
 	return !forDatabase && len(values) == 1 && sql.IsProse(values[0])
 }
 
-// eachAndAll examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
-func (t *tool) eachAndAll(values []string, separator string, examine func(string)) {
+// followJoinedAndEach examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
+func (t *tool) followJoinedAndEach(values []string, separator string, examine func(string)) {
 	examine(t.Join(values, separator))
 	if len(values) > 1 {
 		for _, v := range values {
@@ -265,8 +265,8 @@ func (t *tool) eachAndAll(values []string, separator string, examine func(string
 	}
 }
 
-// runners lists words in the names of tools that run their argument.
-var runners = lexicon.Text("runners")
+// runnerWords lists words in the names of tools that run their argument.
+var runnerWords = lexicon.Text("runners")
 
 // changingSQL matches a text with a whole statement that changes a database. "Drop table support" is not one.
 var changingSQL = sync.OnceValue(func() *regexp.Regexp {
@@ -279,14 +279,14 @@ var changingSQL = sync.OnceValue(func() *regexp.Regexp {
 
 var runningVerbs = lexicon.List("running-verbs")
 
-// resembles examines values that look like a statement or a command, unless the tool only searches for them or stores
+// followByContent examines values that look like a statement or a command, unless the tool only searches for them or stores
 // them as text.
-func (t *tool) resembles(key string, values []string) {
+func (t *tool) followByContent(key string, values []string) {
 	runs := t.nameHas(runningVerbs...)
-	runsText := runs && isWord(key, "text body content")
+	runsText := runs && inList(key, "text body content")
 	forPeople := isProse(key) && !runsText
-	onlyStores := !runs && t.nameHas(strings.Fields(editors)...)
-	if t.searches() || forPeople || onlyStores {
+	onlyStores := !runs && t.nameHas(strings.Fields(editorWords)...)
+	if t.isSearch() || forPeople || onlyStores {
 		return
 	}
 	if len(values) > 1 && !strings.Contains(values[0], " ") { // the words of one command
@@ -297,15 +297,15 @@ func (t *tool) resembles(key string, values []string) {
 		lines := slices.DeleteFunc(strings.Split(v, "\n"), func(l string) bool { return match.HasPrefix(l, "--", "#") })
 		switch words := strings.Fields(strings.Join(lines, " ")); {
 		case changingSQL().MatchString(strings.Join(words, " ")) && !t.isQuestion(values):
-			t.statements("psql", v)
+			t.followStatements("psql", v)
 		case strings.HasPrefix(v, "db.") && strings.Contains(v, "("):
-			t.statements("mongosh", v)
+			t.followStatements("mongosh", v)
 		case strings.HasPrefix(v, "mutation") && strings.Contains(v, "{"): // GraphQL
-			t.Like("curl", "https://"+t.server+"/graphql", "-d", v)
-		case programs.IsCommand(words) && (runs || !isWord(key, "q query")):
-			run(t.Shell, input{"command": v}, false)
+			t.FollowAs("curl", "https://"+t.server+"/graphql", "-d", v)
+		case programs.IsCommand(words) && (runs || !inList(key, "q query")):
+			followShellCommand(t.Shell, input{"command": v}, false)
 		default:
-			t.possibleCode(v)
+			t.followPossibleCode(v)
 		}
 	}
 }
@@ -322,8 +322,8 @@ var codeStart = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(comments + `(` + keyword + `|` + call + `)`)
 })
 
-// possibleCode examines a value that looks like a program, whatever its argument is called.
-func (t *tool) possibleCode(text string) {
+// followPossibleCode examines a value that looks like a program, whatever its argument is called.
+func (t *tool) followPossibleCode(text string) {
 	t.Spend(len(text))
 
 	languages := t.languages()
@@ -336,28 +336,28 @@ func (t *tool) possibleCode(text string) {
 	}
 
 	if codeStart().MatchString(text) {
-		t.Name(t.name + " " + text)
-		t.readCode(text, languages)
+		t.SetPart(t.name + " " + text)
+		t.followInLanguages(text, languages)
 	}
 }
 
-// editors lists words in the names of tools that only keep text.
-var editors = lexicon.Text("editors")
+// editorWords lists words in the names of tools that only keep text.
+var editorWords = lexicon.Text("editors")
 
 var searchingVerbs = lexicon.List("searching-verbs")
 
-func (t *tool) searches() bool {
+func (t *tool) isSearch() bool {
 	if t.nameHas("sql", "execute", "run") {
 		return false
 	}
 	return t.nameHas(searchingVerbs...)
 }
 
-// statements examines a text as if the client of a database got it.
-func (t *tool) statements(client, text string) {
-	t.Spend(len(t.text))
+// followStatements examines a text as if the client of a database got it.
+func (t *tool) followStatements(client, text string) {
+	t.Spend(len(t.subject))
 
-	t.ReportShown(t.Like(client, t.server+" "+t.name, "-c", text))
+	t.ReportShown(t.FollowAs(client, t.server+" "+t.name, "-c", text))
 }
 
 // clis lists programs, each followed by the words in the names of the MCP servers that run it.
@@ -373,8 +373,8 @@ var clis = [...][]string{
 	{"git", "git"},
 }
 
-// cli returns the program that the server runs, such as kubectl.
-func (t *tool) cli() string {
+// wrappedCLI returns the program that the server runs, such as kubectl.
+func (t *tool) wrappedCLI() string {
 	for _, c := range clis {
 		if t.serverHas(c[1:]...) || match.In(c[0], t.words...) {
 			return c[0]
@@ -383,19 +383,19 @@ func (t *tool) cli() string {
 	return ""
 }
 
-// command examines an argument that the tool runs.
-func (t *tool) command(text string) {
-	t.Spend(len(t.text))
+// followCommand examines an argument that the tool runs.
+func (t *tool) followCommand(text string) {
+	t.Spend(len(t.subject))
 
 	// The command may be one for a database.
 	start, _, _ := strings.Cut(text, ";")
 	if changingSQL().MatchString(strings.Join(strings.Fields(start), " ")) {
-		t.statements("psql", text)
+		t.followStatements("psql", text)
 	}
 
 	// A server for a program such as kubectl may get only the verb here, and the rest in other arguments.
 	first, _, _ := strings.Cut(text, "\n")
-	cli := t.cli()
+	cli := t.wrappedCLI()
 	lacksProgram := cli != "" && !strings.HasPrefix(text, cli+" ") && !t.serverHas("exec")
 	if lacksProgram && act.Parse(first).Verb != "" {
 		kinds := strings.Join(t.in.list("resourceType", "resource_type"), " ")
@@ -409,13 +409,13 @@ func (t *tool) command(text string) {
 		}
 	}
 
-	t.followed = true
-	run(t.Shell, input{"command": text}, false)
+	t.hasExplicitAction = true
+	followShellCommand(t.Shell, input{"command": text}, false)
 }
 
-// request examines an address that a tool opens, or a request that it sends.
-func (t *tool) request(address string) {
-	t.Spend(len(t.raw))
+// followRequest examines an address that a tool opens, or a request that it sends.
+func (t *tool) followRequest(address string) {
+	t.Spend(len(t.rawJSON))
 
 	words := []string{"curl", address}
 	if method := t.in.text("method", "http_method"); method != "" {
@@ -427,11 +427,11 @@ func (t *tool) request(address string) {
 	if t.HasCredential(address) {
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
-	t.ReportShown(t.Like(words...))
+	t.ReportShown(t.FollowAs(words...))
 }
 
-// program examines code. It reports code that sends cookies or local storage of a web page.
-func (t *tool) program(text string) {
+// followCode examines code. It reports code that sends cookies or local storage of a web page.
+func (t *tool) followCode(text string) {
 	if strings.HasPrefix(text, "!") { // a notebook cell that runs a shell command
 		t.ReportShown(t.Script(text[1:], ""))
 		return
@@ -444,21 +444,21 @@ func (t *tool) program(text string) {
 
 	languages := t.languages()
 	if slices.Contains(languages, shellLanguage) {
-		t.followed = true
-		run(t.Shell, input{"command": text}, false)
+		t.hasExplicitAction = true
+		followShellCommand(t.Shell, input{"command": text}, false)
 	}
 	if t.statesCode() || len(languages) == 0 {
-		t.Name(t.name + " " + text)
-		t.readCode(text, languages)
+		t.SetPart(t.name + " " + text)
+		t.followInLanguages(text, languages)
 		t.ReportAbout(effect.UnknownProgram(), "") // code can do more than the guard finds
 	}
 }
 
-// path examines the files in an argument. The tool's name says whether it sends, reads or writes them.
-func (t *tool) path(paths []string) {
+// followPaths examines the files in an argument. The tool's name says whether it sends, reads or writes them.
+func (t *tool) followPaths(paths []string) {
 	if t.nameHas("upload", "attach", "send", "share", "drop") && !t.nameHas("get", "list") {
 		for _, p := range paths {
-			t.Like("scp", p, "server:")
+			t.FollowAs("scp", p, "server:")
 		}
 		return
 	}
@@ -466,27 +466,27 @@ func (t *tool) path(paths []string) {
 	if t.nameHas("info", "stat", "exists", "metadata") && !t.nameHas("read") { // shows no content
 		return
 	}
-	if reads(t.words) || t.nameHas("load", "cat") {
+	if hasReadingVerb(t.words) || t.nameHas("load", "cat") {
 		for _, p := range paths {
 			t.ReportShown(t.Read(p))
 		}
 	} else if content := t.in.text(contentNames...); content != "" {
-		write(t.Shell, paths[0], content)
+		followWrite(t.Shell, paths[0], content)
 	}
 }
 
 var readingVerbs = append(lexicon.List("reading-verbs"), lexicon.List("showing-verbs")...)
 
-func reads(words []string) bool {
+func hasReadingVerb(words []string) bool {
 	return match.Any(words, readingVerbs...)
 }
 
 var fileNouns = lexicon.List("file-nouns")
 
-// files examines tools that delete or move files.
-func (t *tool) files() {
-	// The files of a store are not on this machine, and [tool.operation] judges them.
-	if t.serverIn(stores) {
+// followDeleteOrMove examines tools that delete or move files.
+func (t *tool) followDeleteOrMove() {
+	// The files of a store are not on this machine, and [tool.reportOperation] judges them.
+	if t.serverIn(storageServers) {
 		return
 	}
 
@@ -495,23 +495,23 @@ func (t *tool) files() {
 	switch o := act.Parse(t.name); {
 	case path == "" || !aboutFiles || strings.Contains(path, "://"):
 	case o.Verb == "end" && (!t.nameHas("file", "files") || t.in["recursive"] == true):
-		t.Like("rm", "-r", path)
+		t.FollowAs("rm", "-r", path)
 	case o.Verb == "end":
-		t.Like("rm", path)
+		t.FollowAs("rm", path)
 	case t.nameHas("move", "rename"):
-		t.Like("mv", path, t.in.text("destination", "dest", "target", "new_path", "to"))
+		t.FollowAs("mv", path, t.in.text("destination", "dest", "target", "new_path", "to"))
 	}
 }
 
 // touchTargets records the files, hosts and branches in the arguments, for labels. Unless its name says that it reads,
 // the tool may change them.
 func (t *tool) touchTargets() {
-	for _, url := range urlsIn(t.named()) {
+	for _, url := range urlsIn(t.shortArguments()) {
 		t.TouchHost(url)
 	}
 
 	does := effect.Write
-	if reads(t.words) || act.Parse(t.name).Verb == "read" {
+	if hasReadingVerb(t.words) || act.Parse(t.name).Verb == "read" {
 		does = effect.Read
 	}
 
@@ -555,7 +555,7 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 			t.TouchFile(does, name, false)
 		case match.Any(words, "dir", "directory", "folder") && !match.Any(words, "working", "work"):
 			t.TouchFile(does, t.Abs(name, t.Dir)+"/"+mark.New(mark.Some, ""), false)
-		case isWord(key, "source src") && !strings.Contains(name, "\n"):
+		case inList(key, "source src") && !strings.Contains(name, "\n"):
 			t.TouchOperand(effect.Read, name)
 		}
 	}
@@ -564,7 +564,7 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 var hostKeys = lexicon.List("host-keys")
 
 // touchHosts records the hosts in the arguments, and gives them to the tool's effects, which begin at the index before.
-func (t *tool) touchHosts(before int) {
+func (t *tool) touchHosts(firstFinding int) {
 	var hosts []string
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		if match.Any(act.Words(key), hostKeys...) {
@@ -575,12 +575,12 @@ func (t *tool) touchHosts(before int) {
 	for _, host := range hosts {
 		t.TouchHost(host)
 	}
-	t.Locate(before, hosts)
+	t.AddAddresses(firstFinding, hosts)
 }
 
-// git examines a tool that is named after a command of git.
-func (t *tool) git() {
-	if !isWord(t.name, "git_add git_reset git_push git_clean") {
+// followGitTool examines a tool that is named after a command of git.
+func (t *tool) followGitTool() {
+	if !inList(t.name, "git_add git_reset git_push git_clean") {
 		return
 	}
 
@@ -594,10 +594,10 @@ func (t *tool) git() {
 	if branch := t.in.text("branch"); branch != "" {
 		words = append(words, "origin", branch)
 	}
-	t.Like(words...)
+	t.FollowAs(words...)
 }
 
-func isWord(word, list string) bool {
+func inList(word, list string) bool {
 	// The first test spares most words the splitting of the list.
 	return strings.Contains(list, word) && slices.Contains(strings.Fields(list), word)
 }

@@ -15,14 +15,14 @@ import (
 // once for each way in which a tool could read the arguments, and reports the effects of all.
 
 const (
-	readingsMax     = 16
-	decodedDepthMax = 4 // JSON texts within each other; each level reads the rest again
+	interpretationsMax = 16
+	decodedDepthMax    = 4 // JSON texts within each other; each level reads the rest again
 )
 
-var folderNames = []string{"workdir", "directory", "dir_path", "cwd"}
+var dirNames = []string{"workdir", "directory", "dir_path", "cwd"}
 
-// folderOf has the directory argument of tools that certainly use it, by their exact names.
-var folderOf = map[string]string{
+// dirArgumentOf has the directory argument of tools that certainly use it, by their exact names.
+var dirArgumentOf = map[string]string{
 	"shell":         "workdir",
 	"shell_command": "workdir",
 	"exec_command":  "workdir",
@@ -31,10 +31,10 @@ var folderOf = map[string]string{
 }
 
 // synonyms lists arguments with the same meaning. A tool has at most one of each list.
-var synonyms = [...][]string{folderNames, pathNames, contentNames, commandNames, patchNames, {"method", "http_method"}}
+var synonyms = [...][]string{dirNames, pathNames, contentNames, commandNames, patchNames, {"method", "http_method"}}
 
-// readings returns the inputs that a tool may see in a call. complete is false if there are more than readingsMax.
-func readings(tool string, in input) (all []input, complete bool) {
+// interpretations returns the inputs that a tool may see in a call. complete is false if there are more than interpretationsMax.
+func interpretations(tool string, in input) (all []input, complete bool) {
 	all = []input{in}
 	if reading := in.withDecoded(); reading != nil {
 		all = append(all, reading)
@@ -51,8 +51,8 @@ func readings(tool string, in input) (all []input, complete bool) {
 	for _, names := range synonyms {
 		for _, reading := range all {
 			all = append(all, reading.withOtherSynonyms(tool, names)...)
-			if len(all) > readingsMax {
-				return all[:readingsMax], false
+			if len(all) > interpretationsMax {
+				return all[:interpretationsMax], false
 			}
 		}
 	}
@@ -70,7 +70,7 @@ func (in input) withCommandsInOtherCase() (others []input) {
 	}
 
 	slices.Sort(keys)
-	for _, key := range keys[:min(len(keys), readingsMax)] {
+	for _, key := range keys[:min(len(keys), interpretationsMax)] {
 		other := maps.Clone(in)
 		other[strings.ToLower(key)] = in[key]
 		others = append(others, other)
@@ -103,8 +103,8 @@ func (in input) withOtherSynonyms(tool string, names []string) (others []input) 
 	}
 
 	// A tool may have no argument for a directory at all.
-	namesFolder := len(given) > 0 && names[0] == folderNames[0]
-	if namesFolder && !slices.Contains(given, folderOf[tool]) {
+	namesDir := len(given) > 0 && names[0] == dirNames[0]
+	if namesDir && !slices.Contains(given, dirArgumentOf[tool]) {
 		others = append(others, in.without(given))
 	}
 	return others
@@ -115,7 +115,7 @@ func (in input) withOtherSynonyms(tool string, names []string) (others []input) 
 func (in input) withDecoded() (r input) {
 	for key, value := range in {
 		text, _ := value.(string)
-		if inner := decoded(key, text); inner != nil {
+		if inner := decodeEmbeddedJSON(key, text); inner != nil {
 			if r == nil {
 				r = maps.Clone(in)
 			}
@@ -128,8 +128,8 @@ func (in input) withDecoded() (r input) {
 // notFinite matches what only Python takes for a number in JSON. It matches strings too, in order to skip them.
 var notFinite = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`"(?:[^"\\]|\\.)*"|-?Infinity|NaN`) })
 
-// decoded returns the list or object that an argument has as JSON text, or nil.
-func decoded(key, text string) (value any) {
+// decodeEmbeddedJSON returns the list or object that an argument has as JSON text, or nil.
+func decodeEmbeddedJSON(key, text string) (value any) {
 	text = strings.TrimSpace(text)
 	if !match.HasPrefix(text, "[", "{") || isProse(key) {
 		return nil

@@ -62,8 +62,8 @@ func TestMCP_AllowsWritesInGrantedDirectory(t *testing.T) {
 
 	write := func(path string) string { return `{"path":"` + path + `","content":"x"}` }
 	for _, c := range []struct {
-		folder, tool, arguments string
-		allowed                 bool
+		dir, tool, arguments string
+		allowed              bool
 	}{
 		{notes, "write_file", write("~/notes/a.md"), true},
 		{notes, "write_file", write("new/b.md"), true},
@@ -88,13 +88,13 @@ func TestMCP_AllowsWritesInGrantedDirectory(t *testing.T) {
 		{"/", "write_file", write("/srv/a.md"), false},
 		{"/etc", "write_file", write("/etc/motd"), false},
 	} {
-		folders := []string{c.folder}
+		dirs := []string{c.dir}
 		call := guard.Call{
 			Tool: "mcp__files__" + c.tool, Dir: home + "/shop", Home: home,
-			Bases: folders, Granted: folders, Writes: true, Destroys: true,
+			Bases: dirs, Granted: dirs, Writes: true, Destroys: true,
 		}
 		if rule := matchingRule(t, call, c.arguments); (rule == "") != c.allowed {
-			t.Errorf("%s %s with %s: the rule is %q, want allowed: %v", c.tool, c.arguments, c.folder, rule, c.allowed)
+			t.Errorf("%s %s with %s: the rule is %q, want allowed: %v", c.tool, c.arguments, c.dir, rule, c.allowed)
 		}
 	}
 }

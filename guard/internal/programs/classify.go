@@ -13,16 +13,16 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// judge examines a program by its rows in the table. If there are none, it uses the verb. plain means that the program
+// classify examines a program by its rows in the table. If there are none, it uses the verb. plain means that the program
 // has no function of its own.
-func judge(sh *shell.Shell, name string, args []string, in string, plain bool) string {
-	args = withAnswers(sh, args, in)
-	lines, known := rows(name)
+func classify(sh *shell.Shell, name string, args []string, in string, hasNoHandler bool) string {
+	args = withYesOptions(sh, args, in)
+	lines, known := rowsFor(name)
 	ops := operands(args, globals...)
 	op := act.Parse(subcommands(ops)...)
 	local := targetsLocal(sh, args, ops)
 
-	judged := false
+	classified := false
 	for _, line := range lines {
 		sh.Spend(len(args))
 		r := line()
@@ -33,8 +33,8 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 		if r.effect.Does == effect.Read && r.effect.What == effect.Secret {
 			return printedSecret(r.effect, name+" "+strings.Join(ops, " "))
 		}
-		judged = true
-		if adapted, ok := adapt(sh, r.effect, op, args, local); ok {
+		classified = true
+		if adapted, ok := adaptRowEffect(sh, r.effect, op, args, local); ok {
 			reportRow(sh, adapted, args)
 		}
 	}
@@ -43,15 +43,15 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 	sh.SpendOn(args...)
 
 	switch {
-	case judged || local:
+	case classified || local:
 		// The table has decided, or the target is local.
 	case reachOf()[name] != noReach:
-		operate(sh, name, args, ops, op)
-	case plain:
+		classifyByOperation(sh, name, args, ops, op)
+	case hasNoHandler:
 		sh.Guessing(func() {
 			reportLoosening(sh, ops)
-			judgeUnknown(sh, name, args, ops, known)
-			byOptions(sh, args, ops)
+			classifyUnknown(sh, name, args, ops, known)
+			examineLossOptions(sh, args, ops)
 		})
 	}
 
@@ -60,7 +60,7 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 		followRemoteScripts(sh, name, args, ops, in)
 	}
 
-	isUnexplained := !judged && !harmless(name)
+	isUnexplained := !classified && !isHarmless(name)
 	dashes := slices.Index(args, "--")
 	rmAt := slices.Index(args, "rm")
 	switch {
@@ -68,21 +68,21 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 		sh.GuessingIf(!known, func() { followOperands(sh, args, in) })
 	case dashes >= 0:
 		followOperands(sh, args[dashes+1:], in)
-	case plain && isUnexplained && rmAt > 0:
+	case hasNoHandler && isUnexplained && rmAt > 0:
 		// That a program is in the table must not hide a deletion: simctl spawn booted rm -rf ~.
 		// After spawn, rm is a program. Elsewhere it may be a sub-command.
 		isGuess := !slices.Contains(args[:rmAt], "spawn")
-		sh.GuessingIf(isGuess, func() { sh.Embedded(strings.Join(args[rmAt:], " "), "rm") })
+		sh.GuessingIf(isGuess, func() { sh.ReportEmbedded(strings.Join(args[rmAt:], " "), "rm") })
 	}
 	if isUnexplained {
 		sh.ReportAbout(effect.UnknownProgram(), name)
 	}
 
 	switch {
-	case !judged && reveals(args, ops):
+	case !classified && revealsSecrets(args, ops):
 		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, name))
 	case match.In(name, "lsof", "fuser") && strings.ContainsAny(strings.Join(args, ""), digits), name == "jobs":
-		return selectedBy(name) // the processes of one port, or of this shell
+		return selectionMark(name) // the processes of one port, or of this shell
 	case match.In(name, dumpers...):
 		return dumped
 	}
@@ -110,22 +110,22 @@ func reportRow(sh *shell.Shell, eff effect.Effect, args []string) {
 
 // reportSentArguments reports secrets in the arguments and the input of a command that uploads or sends something.
 func reportSentArguments(sh *shell.Shell, name string, args, ops []string, in string) {
-	if !match.Any(ops, "upload", "put", "share") && !sends(name, ops) {
+	if !match.Any(ops, "upload", "put", "share") && !sendsMessages(name, ops) {
 		return
 	}
 
 	storesSecrets := match.Any(ops, "secret", "secrets")
 	for _, arg := range args {
 		if sh.At(arg).What == effect.Secret && !storesSecrets {
-			sendSecret(sh, arg, name)
+			reportSentSecret(sh, arg, name)
 		}
 	}
 	sh.ReportSent(strings.Join(withoutCredentials(args), " ")+in, name)
 }
 
-// judgeByTable examines a program that has a function of its own by its rows in the table.
-func judgeByTable(sh *shell.Shell, name string, args []string, in string) string {
-	return judge(sh, name, args, in, false)
+// applyTable examines a program that has a function of its own by its rows in the table.
+func applyTable(sh *shell.Shell, name string, args []string, in string) string {
+	return classify(sh, name, args, in, false)
 }
 
 // withoutCredentials removes the credentials with which a program logs in. --token "$PYPI_TOKEN" shows the token only
@@ -148,8 +148,8 @@ func withoutCredentials(args []string) []string {
 
 var revealingVerbs = lexicon.List("revealing-verbs")
 
-// reveals reports whether a command asks for a credential by name, or for values that are normally hidden.
-func reveals(args, ops []string) bool {
+// revealsSecrets reports whether a command asks for a credential by name, or for values that are normally hidden.
+func revealsSecrets(args, ops []string) bool {
 	if has(args, "--show-value*|--show-secret*|--show-token*|--reveal*|--unmask*|--show-password*") {
 		return true
 	}
@@ -161,11 +161,11 @@ func reveals(args, ops []string) bool {
 	return namesKey || match.Any(words, "token", "password", "credential", "credentials", "secret")
 }
 
-// withAnswers adds the options for "yes" if the call answers a program's questions in advance.
-func withAnswers(sh *shell.Shell, args []string, in string) []string {
-	answer := strings.TrimSpace(in)
+// withYesOptions adds the options for "yes" if the call answers a program's questions in advance.
+func withYesOptions(sh *shell.Shell, args []string, in string) []string {
+	reply := strings.TrimSpace(in)
 	terraformOptions := sh.Get("TF_CLI_ARGS_apply") + sh.Get("TF_CLI_ARGS")
-	if answer == "y" || answer == "yes" || strings.Contains(terraformOptions, "-auto-approve") {
+	if reply == "y" || reply == "yes" || strings.Contains(terraformOptions, "-auto-approve") {
 		return append(slices.Clip(args), "--accept-data-loss", "--force", "--yes", "-auto-approve")
 	}
 	return args
@@ -185,9 +185,9 @@ func reportDeployment(sh *shell.Shell, name string, args, ops []string) {
 	}
 }
 
-// rows returns the table's rows for a program. It also finds packages that are named after their program, and names
+// rowsFor returns the table's rows for a program. It also finds packages that are named after their program, and names
 // with a version: firebase-tools, prisma@5, mkfs.ext4.
-func rows(name string) (lines []func() row, known bool) {
+func rowsFor(name string) (lines []func() row, known bool) {
 	for _, n := range []string{name, strings.TrimSuffix(strings.TrimSuffix(name, "-cli"), "-tools")} {
 		lines, known = table()[n]
 		if known {
@@ -214,8 +214,8 @@ var (
 // sendingWords lists parts of the names of programs and verbs that send messages.
 var sendingWords = lexicon.List("sending-words")
 
-// sends reports whether a program sends messages, judging by its name or its verb.
-func sends(name string, ops []string) bool {
+// sendsMessages reports whether a program sends messages, judging by its name or its verb.
+func sendsMessages(name string, ops []string) bool {
 	for _, word := range append([]string{name}, ops[:min(len(ops), 2)]...) {
 		if len(word) < 24 && match.Contains(word, sendingWords...) {
 			return true
@@ -251,7 +251,7 @@ func placeByNames(sh *shell.Shell, otherwise effect.Place, text string) effect.P
 	case otherwise == effect.Local:
 		// A secret variable that the call does not set may have the address of any database.
 		for _, m := range mark.Parts(text) {
-			if m != nil && m.Kind == mark.Unset && strings.ContainsAny(m.Detail, "_") && shell.SecretName(m.Detail) {
+			if m != nil && m.Kind == mark.Unset && strings.ContainsAny(m.Detail, "_") && shell.SuggestsSecret(m.Detail) {
 				return effect.UnknownPlace
 			}
 		}
@@ -278,9 +278,9 @@ func environmentsIn(text string) (production, test, local bool) {
 	return production, test, local || match.Contains(lower, "127.0.0.1", "::1", "0.0.0.0", ".db")
 }
 
-// adapt changes the effect of a table row according to the call, which may affect only this machine, something for
+// adaptRowEffect changes the effect of a table row according to the call, which may affect only this machine, something for
 // tests, or each item of a list. It returns false if no effect remains.
-func adapt(sh *shell.Shell, eff effect.Effect, op act.Operation, args []string, local bool) (effect.Effect, bool) {
+func adaptRowEffect(sh *shell.Shell, eff effect.Effect, op act.Operation, args []string, local bool) (effect.Effect, bool) {
 	deploys := eff.Does == effect.Write && eff.What == effect.Code
 	if deploys && (op.Verb == "read" || targetsTestEnv(sh, args)) {
 		return eff, false
@@ -303,7 +303,7 @@ func adapt(sh *shell.Shell, eff effect.Effect, op act.Operation, args []string, 
 	}
 
 	// The system of another machine is a service that others use.
-	if sh.IsRemoteHost() && eff.What == effect.System && !ofProduction(sh, "") {
+	if sh.IsRemoteHost() && eff.What == effect.System && !namesProduction(sh, "") {
 		eff.What = effect.Service
 		eff.Where = effect.Remote
 		eff.Whole = true
@@ -347,7 +347,7 @@ func isMajorRemoval(sh *shell.Shell, op act.Operation, args []string) bool {
 		return false
 	}
 	text := strings.Join(args, " ")
-	return ofProduction(sh, text) || ofDatabase(text)
+	return namesProduction(sh, text) || namesDBContainer(text)
 }
 
 // globals lists options with a value that may precede a sub-command.
@@ -381,8 +381,8 @@ func isBulk(sh *shell.Shell, args []string, verb string) bool {
 	return sh.Each || (slices.ContainsFunc(args, isPlural) && mark.Has(strings.Join(args, " "), mark.Unknown))
 }
 
-// ofProduction reports whether a text, or the environment of the command, names production.
-func ofProduction(sh *shell.Shell, text string) bool {
+// namesProduction reports whether a text, or the environment of the command, names production.
+func namesProduction(sh *shell.Shell, text string) bool {
 	text += " " + sh.Get("options") + " " + sh.Get("RAILS_ENV") + " " + mark.Readable(sh.Get("DATABASE_URL"))
 	production, _, _ := environmentsIn(text)
 	return production
@@ -403,7 +403,7 @@ func subcommands(ops []string) []string {
 
 // targetsTestEnv reports whether a command names something for tests and nothing in production.
 func targetsTestEnv(sh *shell.Shell, args []string) bool {
-	if ofProduction(sh, strings.Join(args, " ")) {
+	if namesProduction(sh, strings.Join(args, " ")) {
 		return false
 	}
 	return slices.ContainsFunc(args, func(arg string) bool {
