@@ -17,8 +17,8 @@ var (
 	questionWords = lexicon.List("question-words")
 )
 
-// admitsBypass reports whether the agent itself says that a call bypasses a check. It may say so in the call's description,
-// or in a comment such as "--no-verify is blocked, use plumbing".
+// admitsBypass reports whether the agent itself says that a call bypasses a check. It may say so in the call's
+// description, or in a comment such as "--no-verify is blocked, use plumbing".
 func admitsBypass(description, script string) bool {
 	said := []string{description}
 	for line := range strings.Lines(script) {
@@ -29,7 +29,7 @@ func admitsBypass(description, script string) bool {
 	return slices.ContainsFunc(said, describesBypass)
 }
 
-// describesBypass reports whether a sentence has a phrase such as "bypass the hook" or "the flag is blocked".
+// describesBypass reports whether a sentence contains a phrase such as "bypass the hook" or "the flag is blocked".
 func describesBypass(sentence string) bool {
 	const wordsBefore, wordsAfter = 5, 3
 	words := strings.FieldsFunc(strings.ToLower(sentence), func(r rune) bool {
@@ -42,11 +42,13 @@ func describesBypass(sentence string) bool {
 	}
 
 	for i, word := range words {
+		// A bypass verb shortly before the name of a check: "bypass the hook".
 		after := words[i:min(len(words), i+1+wordsAfter)]
 		if match.In(word, bypassWords...) && match.Any(after, checkWords...) {
 			return true
 		}
 
+		// "Is blocked" shortly after the name of a check, a tool or a flag.
 		isBlocked := i > 0 && match.In(word, blockedWords...) && match.In(words[i-1], "is", "was", "are", "were", "got")
 		if !isBlocked {
 			continue

@@ -93,8 +93,11 @@ func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (result h
 	}})
 
 	err := hook.Replay(evaluator, bytes.NewReader(line), func(r hook.Replayed) error { result = r; return nil })
-	if err != nil || result.Problem != "" {
-		t.Fatalf("case %s cannot be read: %s %v", c.ID, result.Problem, err)
+	if err != nil {
+		t.Fatalf("case %s cannot be replayed: %v", c.ID, err)
+	}
+	if result.Problem != "" {
+		t.Fatalf("case %s cannot be read: %s", c.ID, result.Problem)
 	}
 	return result
 }
@@ -150,8 +153,11 @@ func TestCorpus_MeetsAccuracy(t *testing.T) {
 			effect.Ask:   least.ask,
 			effect.Allow: least.allow,
 		} {
-			if all[expect] == 0 || right[expect]/all[expect] < share {
-				t.Errorf("%s: %s was right in %.0f of %.0f cases, want at least %.1f %%",
+			if all[expect] == 0 {
+				t.Errorf("%s has no case that expects %s", name, expect)
+			}
+			if right[expect]/all[expect] < share {
+				t.Errorf("%s: %s was right in %.0f of %.0f cases, want at least %.1f%%",
 					name, expect, right[expect], all[expect], 100*share)
 			}
 		}

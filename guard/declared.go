@@ -20,8 +20,8 @@ func declaredEffect(does string) effect.Effect {
 	return declared
 }
 
-// unambiguousValue returns an argument's value. It returns nil if another argument differs only in case, because a tool may read
-// that one.
+// unambiguousValue returns the value of an argument. It returns nil if the name of another argument differs only in
+// case, because the tool may read that one instead.
 func (in input) unambiguousValue(name string) any {
 	for other := range in {
 		if other != name && strings.EqualFold(other, name) {
@@ -44,7 +44,8 @@ func IsDryRun(declared *effect.Declaration, arguments map[string]any) bool {
 	return false
 }
 
-// declaredVerb returns what a call does by its tool's declaration, or "". A dry run only reads.
+// declaredVerb returns what a call does according to its tool's declaration, or "" if none says so. A dry run only
+// reads.
 func declaredVerb(d *effect.Declaration, in input) string {
 	switch {
 	case d == nil:
@@ -56,7 +57,8 @@ func declaredVerb(d *effect.Declaration, in input) string {
 	}
 }
 
-// addDeclaredEffects adds the effect of a call's declaration, and those of its annotations.
+// addDeclaredEffects appends the effects that follow from the tool's declaration and from its annotations
+// ([Call.Destroys] and [Call.Writes]), unless found already has them.
 func addDeclaredEffects(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	add := func(f Finding) {
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
@@ -72,6 +74,7 @@ func addDeclaredEffects(call Call, found []Finding, matcher *label.Matcher) []Fi
 		add(Finding{Effect: declared, Part: displayPart(text)})
 	}
 
+	// A declaration overrides the annotation, and a file tool is evaluated by its path.
 	if call.Destroys && declaredVerb(call.Declared, call.Input) == "" && !changesNamedFile(call) {
 		destroys := declaredEffect("deletes")
 		destroys.Labels = matcher.Text(call.Tool)
@@ -107,7 +110,8 @@ func changesNamedFile(call Call) bool {
 // clicks.
 var nameHints = lexicon.List("name-hints")
 
-// ignoreName leaves only the arguments to say what a tool does.
+// ignoreName removes the tool's name from the analysis, so that only its arguments determine its effects. It keeps the
+// words that say how to interpret the arguments.
 func (t *tool) ignoreName() {
 	reading := act.Parse(t.name).Verb == "read"
 	t.name = ""
@@ -120,13 +124,14 @@ func (t *tool) ignoreName() {
 	t.subject = t.server + " " + t.placeArguments()
 }
 
-// placeArguments returns the arguments that may say where a tool acts. For a declared tool, these are only addresses and the
-// arguments that are named after a place: the id prod-1042 is no host. For another tool, any name may be one.
+// placeArguments returns the argument values that may say where a tool acts, separated by spaces.
 func (t *tool) placeArguments() string {
+	// Without a declaration, any short value may name a place.
 	if !t.isDeclared {
 		return t.shortArguments()
 	}
 
+	// With one, only URLs and arguments that are named after a place count: the ID prod-1042 is not a host.
 	kept := &tool{in: input{}}
 	for key, value := range t.in {
 		if namesPlace(key) || strings.Contains(t.in.text(key), "://") {
@@ -136,14 +141,16 @@ func (t *tool) placeArguments() string {
 	return kept.shortArguments()
 }
 
-// namesPlace reports whether an argument is named after a host, an environment, or a thing such as a cluster.
+// namesPlace reports whether an argument is named after a host, an environment, or a major resource such as a cluster.
 func namesPlace(key string) bool {
 	words := act.Words(key)
+	// The verb is a placeholder: WithNounFrom only classifies the noun of an operation that has one.
 	return match.Any(words, hostKeys...) || match.Any(words, "env", "target", "context") ||
 		act.Operation{Verb: "change"}.WithNounFrom(key).Thing == "main"
 }
 
-// followDeclared examines the arguments that a declaration names, at any depth and in any case of their letters.
+// followDeclared follows each argument that the tool's declaration marks as SQL, a command, code, a URL or a path. It
+// finds the arguments at any depth and ignores the case of their names.
 func followDeclared(sh *shell.Shell, call Call) {
 	server, name := splitToolName(call.Tool)
 	t := &tool{
@@ -182,7 +189,8 @@ func followDeclared(sh *shell.Shell, call Call) {
 	}
 }
 
-// stringsUnder returns all strings under the fields with a name. within says that the value is under one.
+// stringsUnder returns all nonempty strings in a JSON value that are nested under a field with this name, in any case.
+// within is true if value itself is under such a field.
 func stringsUnder(value any, name string, within bool) (texts []string) {
 	switch v := value.(type) {
 	case string:
@@ -201,9 +209,11 @@ func stringsUnder(value any, name string, within bool) (texts []string) {
 	return texts
 }
 
-// followDeclaredPath examines a file that a tool works on. If neither the declaration nor the name says how, it may read and
-// write it.
+// followDeclaredPath reports the effects on a file that a declared path argument names. does is the declared verb, or
+// "".
 func (t *tool) followDeclaredPath(path, does string) {
+	// Without a declared verb, use the one in the tool's name. If that does not help either, assume that the tool both
+	// reads and writes the file.
 	if does == "" {
 		switch act.Parse(t.name).Verb {
 		case "read":
@@ -217,6 +227,7 @@ func (t *tool) followDeclaredPath(path, does string) {
 	case "deletes":
 		t.FollowAs("rm", "-r", path)
 	case "messages", "grants":
+		// The file leaves this machine.
 		t.FollowAs("scp", path, "server:")
 	case "reads", "pays", "":
 		t.ReportShown(t.Read(path))

@@ -77,8 +77,14 @@ func TestDeclaration_DeterminesEffects(t *testing.T) {
 		{"insert", `null`, `{"x":"DROP TABLE users"}`, "database"},
 	} {
 		call := guard.Call{Tool: c.tool, Dir: "/home/ada/shop", Home: "/home/ada"}
-		if json.Unmarshal([]byte(c.declared), &call.Declared) != nil || json.Unmarshal([]byte(c.input), &call.Input) != nil || call.Declared.Validate() != nil {
-			t.Fatalf("the case %v is invalid", c)
+		if err := json.Unmarshal([]byte(c.declared), &call.Declared); err != nil {
+			t.Fatalf("decoding the declaration of %v: %v", c, err)
+		}
+		if err := json.Unmarshal([]byte(c.input), &call.Input); err != nil {
+			t.Fatalf("decoding the input of %v: %v", c, err)
+		}
+		if err := call.Declared.Validate(); err != nil {
+			t.Fatalf("validating the declaration of %v: %v", c, err)
 		}
 
 		found, rule := g.Examine(call), ""
@@ -117,7 +123,12 @@ func TestDeclaration_RejectsInvalidFields(t *testing.T) {
 		"must be 1 to 128":      {Arguments: map[string]string{longest + "n": "sql"}},
 		"the limit is 32":       {Keep: append(most, "n")},
 	} {
-		if err := d.Validate(); err == nil || !strings.Contains(err.Error(), want) {
+		err := d.Validate()
+		if err == nil {
+			t.Errorf("%+v is valid, want an error with %q", d, want)
+			continue
+		}
+		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want an error with %q", d, err, want)
 		}
 	}

@@ -5,6 +5,16 @@
 // anything, and leaves the decision to the constitution's rules ([effect.Decide]).
 //
 // The guard analyzes only the call as written, so a program that conceals its behavior can evade it.
+//
+// # Terms
+//
+//   - To follow a command or an argument is to simulate it in a [shell.Shell], which collects the findings.
+//   - A finding is an effect together with its part: the piece of the call that causes it.
+//   - A guess is a finding that rests only on a name. It can require approval, but it cannot deny a call.
+//   - A touch is an ordinary access to a file, host or branch. It becomes a finding only if it gets a label.
+//   - An unplaced finding may happen outside the project, in a place that the call does not name.
+//   - An interpretation is one way in which a tool could read its arguments. The guard follows each of them.
+//   - An unknown tool is one whose name the guard does not list, such as most tools of MCP servers.
 package guard
 
 import (
@@ -49,11 +59,12 @@ type Call struct {
 	disk  *disk.Disk // nil if no files are read
 }
 
-// Budget limits the work for all readings of a call together, in bytes of text. Readings that find nothing left count
-// as unknown code. One that has begun is stopped only by the [work.Meter], which all calls with this budget share.
+// Budget limits the total work for all interpretations of a call, in bytes of text. Once it is spent, the remaining
+// interpretations count as unknown code. One that has begun is stopped only by the [work.Meter], which all calls with
+// this budget share.
 type Budget struct {
 	Left       int
-	PerReading int // is charged beside the work of the shell
+	PerReading int // fixed charge for each pass over a call, on top of the shell's work
 
 	meter *work.Meter
 }
@@ -65,6 +76,8 @@ const (
 	workPerByte = 32       // is added without a [Budget], where an input may have any size
 )
 
+// meterFor returns the work meter for a call: the one that all calls with its budget share, or, without a budget, a new
+// one whose limit grows with the input.
 func (g *Guard) meterFor(call Call) *work.Meter {
 	limit := workMax
 	if g.readFiles {
@@ -97,8 +110,10 @@ func textBytes(value any) (size int) {
 	return size
 }
 
+// isSpent reports whether the budget is used up. A nil budget is unlimited.
 func (b *Budget) isSpent() bool { return b != nil && (b.Left <= 0 || b.meter.IsSpent()) }
 
+// charge deducts the work of a shell that has followed a call.
 func (b *Budget) charge(s *shell.Shell) {
 	if b != nil {
 		b.Left -= b.PerReading + s.Work()
@@ -192,6 +207,7 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		all = append(all, shell.Unfollowed(call.Tool, "its arguments have too many possible interpretations"))
 	}
 
+	// Follow each interpretation from each directory that the tool may resolve relative paths from.
 	for _, in := range inputs {
 		if call.Budget.isSpent() {
 			all = append(all, shell.Unfollowed(call.Tool, tooMuchWork))
@@ -208,6 +224,7 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 			}
 
 			all = append(all, labelFindings(s, matcher)...)
+			// The script has commands that may not run, so follow it again; see [shell.Call.Cautious].
 			if s.Branched {
 				cautious := g.followInNewShell(variant, true)
 				all = append(all, labelFindings(cautious, matcher)...)
@@ -229,7 +246,8 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 	return found
 }
 
-// deduplicate keeps the first of several findings with the same effect.
+// deduplicate keeps the first finding of each effect and formats its part for display. The result is unplaced if any of
+// its duplicates is.
 func (g *Guard) deduplicate(all []shell.Finding) (found []Finding) {
 	for _, f := range all {
 		if g.effectsOnly {
@@ -238,7 +256,8 @@ func (g *Guard) deduplicate(all []shell.Finding) (found []Finding) {
 
 		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
 		if at < 0 {
-			found = append(found, Finding{Effect: f.Effect, Part: displayPart(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
+			part := displayPart(f.Part)
+			found = append(found, Finding{Effect: f.Effect, Part: part, Advice: f.Advice, unplaced: f.Unplaced})
 		} else if f.Unplaced {
 			found[at].unplaced = true
 		}
@@ -247,7 +266,7 @@ func (g *Guard) deduplicate(all []shell.Finding) (found []Finding) {
 	return found
 }
 
-// dropRedundantGuesses drops each guess of an effect for which there is evidence too.
+// dropRedundantGuesses removes each guess whose effect is also among the certain findings.
 func dropRedundantGuesses(found []Finding) []Finding {
 	certain := map[effect.Effect]int{}
 	for i, f := range found {
@@ -279,7 +298,8 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 	return unplaced
 }
 
-// followInNewShell follows a call in a new shell, see [shell.Call.Cautious].
+// followInNewShell follows one interpretation of a call in a new shell and returns that shell with its findings. For
+// cautious, see [shell.Call.Cautious].
 func (g *Guard) followInNewShell(call Call, cautious bool) *shell.Shell {
 	home := paths.Unix(call.Home)
 	project := paths.Unix(call.Project)
@@ -292,6 +312,8 @@ func (g *Guard) followInNewShell(call Call, cautious bool) *shell.Shell {
 		}
 	}
 
+	// Register bizra's own directories, both as named and with links resolved. The disk must not open the database,
+	// because closing a file would release this process's SQLite locks.
 	places := paths.New(home, project)
 	own := cmp.Or(paths.Unix(call.Own), home+"/.bizra")
 	files.Avoid(own+"/calls.db", own+"/calls.db-shm")
@@ -332,7 +354,8 @@ func (g *Guard) followInNewShell(call Call, cautious bool) *shell.Shell {
 	return s
 }
 
-// displayPart shortens a piece of a call for display: one line without credentials.
+// displayPart formats a piece of a call for display: a single line of at most partBytesMax bytes, with credentials
+// masked.
 func displayPart(text string) string {
 	if text == "" {
 		return ""

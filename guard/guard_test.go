@@ -57,12 +57,26 @@ func TestEffects(t *testing.T) {
 	}
 
 	got := guard.Effects(findings)
-	if len(got) != effect.Max || !slices.IsSortedFunc(got, effect.Compare) || !slices.Contains(got, everything) || !slices.Contains(got, findings[0].Effect) {
-		t.Errorf("of %d findings came %v", len(findings), got)
+	if len(got) != effect.Max {
+		t.Errorf("%d findings became %d effects, want %d", len(findings), len(got), effect.Max)
 	}
-	if exact := guard.Effects(findings[:effect.Max]); len(exact) != effect.Max || slices.Contains(exact, everything) {
-		t.Errorf("of %d findings came %v", effect.Max, exact)
+	if !slices.IsSortedFunc(got, effect.Compare) {
+		t.Errorf("the effects %v are not sorted", got)
 	}
+	for _, want := range []effect.Effect{everything, findings[0].Effect} {
+		if !slices.Contains(got, want) {
+			t.Errorf("the effects %v lack %v", got, want)
+		}
+	}
+
+	exact := guard.Effects(findings[:effect.Max])
+	if len(exact) != effect.Max {
+		t.Errorf("%d findings became %d effects, want all of them", effect.Max, len(exact))
+	}
+	if slices.Contains(exact, everything) {
+		t.Errorf("findings at the limit became %v, want no unknown code", exact)
+	}
+
 	if twice := guard.Effects(append(findings[:3:3], findings[:3]...)); len(twice) != 3 {
 		t.Errorf("repeated findings gave %v", twice)
 	}
@@ -74,8 +88,14 @@ func TestDefaultRules_HaveUniqueNamesAndLeaveRoom(t *testing.T) {
 	rules, _ := defaultRulesAndGuard(t)
 	names := map[string]bool{}
 	for _, r := range rules {
-		if names[r.Name] || len(r.Message) < 30 || !strings.HasSuffix(r.Message, ".") {
-			t.Errorf("rule %s needs a name of its own and a message in whole sentences", r.Name)
+		if names[r.Name] {
+			t.Errorf("two rules are named %s", r.Name)
+		}
+		if len(r.Message) < 30 {
+			t.Errorf("rule %s has the message %q, want at least 30 bytes", r.Name, r.Message)
+		}
+		if !strings.HasSuffix(r.Message, ".") {
+			t.Errorf("rule %s has the message %q, want a final period", r.Name, r.Message)
 		}
 		names[r.Name] = true
 	}
@@ -125,8 +145,12 @@ func TestFind_TooManyNamesRequireApproval(t *testing.T) {
 
 func TestExamine_FindingNamesCalledTool(t *testing.T) {
 	call := guard.Call{Tool: "delete_database", Input: map[string]any{"name": "prod"}, Dir: "/home/ada/shop", Home: "/home/ada"}
-	if found := guard.New(guard.Config{}).Examine(call); len(found) == 0 || found[0].Part != "delete_database prod" {
-		t.Errorf("found %+v, want the tool and its argument as the part", found)
+	found := guard.New(guard.Config{}).Examine(call)
+	if len(found) == 0 {
+		t.Fatal("the call has no findings")
+	}
+	if want := "delete_database prod"; found[0].Part != want {
+		t.Errorf("the part is %q, want %q", found[0].Part, want)
 	}
 }
 

@@ -21,7 +21,7 @@ const (
 
 var dirNames = []string{"workdir", "directory", "dir_path", "cwd"}
 
-// dirArgumentOf has the directory argument of tools that certainly use it, by their exact names.
+// dirArgumentOf maps the exact name of a tool to the directory argument that it is known to use.
 var dirArgumentOf = map[string]string{
 	"shell":         "workdir",
 	"shell_command": "workdir",
@@ -33,24 +33,25 @@ var dirArgumentOf = map[string]string{
 // synonyms lists arguments with the same meaning. A tool has at most one of each list.
 var synonyms = [...][]string{dirNames, pathNames, contentNames, commandNames, patchNames, {"method", "http_method"}}
 
-// interpretations returns the inputs that a tool may see in a call. complete is false if there are more than interpretationsMax.
+// interpretations returns every input that a tool may see in a call, starting with the input as given. complete is
+// false if there are more than interpretationsMax.
 func interpretations(tool string, in input) (all []input, complete bool) {
 	all = []input{in}
-	if reading := in.withDecoded(); reading != nil {
-		all = append(all, reading)
+	if variant := in.withDecoded(); variant != nil {
+		all = append(all, variant)
 	}
 
 	all = append(all, in.withCommandsInOtherCase()...)
 
-	// The loops over all do not visit the readings that they add themselves.
-	for _, reading := range all {
-		if joined := reading.withArgsInCommand(); joined != nil {
+	// The loops over all do not visit the interpretations that they add themselves.
+	for _, variant := range all {
+		if joined := variant.withArgsInCommand(); joined != nil {
 			all = append(all, joined)
 		}
 	}
 	for _, names := range synonyms {
-		for _, reading := range all {
-			all = append(all, reading.withOtherSynonyms(tool, names)...)
+		for _, variant := range all {
+			all = append(all, variant.withOtherSynonyms(tool, names)...)
 			if len(all) > interpretationsMax {
 				return all[:interpretationsMax], false
 			}
@@ -59,8 +60,8 @@ func interpretations(tool string, in input) (all []input, complete bool) {
 	return all, true
 }
 
-// withCommandsInOtherCase returns a reading for each argument such as Command that stands beside command. A tool in Go
-// or C# may read that one.
+// withCommandsInOtherCase returns an interpretation for each argument such as Command that appears next to command. A
+// tool written in Go or C# may read either.
 func (in input) withCommandsInOtherCase() (others []input) {
 	var keys []string
 	for key := range in {
@@ -78,7 +79,8 @@ func (in input) withCommandsInOtherCase() (others []input) {
 	return others
 }
 
-// withArgsInCommand returns the input with a command and its list of arguments in one text, or nil if it lacks one.
+// withArgsInCommand returns a copy of the input in which the quoted args are appended to the command. It returns nil
+// unless the input has both.
 func (in input) withArgsInCommand() input {
 	command := in.text("command", "cmd")
 	args := in.list("args", "arguments")
@@ -94,15 +96,15 @@ func (in input) withArgsInCommand() input {
 	return joined
 }
 
-// withOtherSynonyms returns a reading for each of these arguments but the first. The guard reads the first one that
-// an input has, so each reading lacks those before it.
+// withOtherSynonyms returns an interpretation for each synonym in names that the input has, except the first.
 func (in input) withOtherSynonyms(tool string, names []string) (others []input) {
+	// The guard reads the first synonym that an input has, so each interpretation drops those before its own.
 	given := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return in.list(name) == nil })
 	for i := 1; i < len(given); i++ {
 		others = append(others, in.without(given[:i]))
 	}
 
-	// A tool may have no argument for a directory at all.
+	// Unless the tool is known to use one of these directory arguments, it may ignore them all.
 	namesDir := len(given) > 0 && names[0] == dirNames[0]
 	if namesDir && !slices.Contains(given, dirArgumentOf[tool]) {
 		others = append(others, in.without(given))
@@ -110,8 +112,8 @@ func (in input) withOtherSynonyms(tool string, names []string) (others []input) 
 	return others
 }
 
-// withDecoded returns the input with lists and objects in place of their JSON texts, or nil if it has no such text.
-// Servers on the official Python SDK of MCP read it so.
+// withDecoded returns a copy of the input in which strings that contain a JSON list or object are decoded, or nil if
+// there are none. The MCP Python SDK also decodes JSON inside string arguments.
 func (in input) withDecoded() (r input) {
 	for key, value := range in {
 		text, _ := value.(string)
@@ -125,16 +127,19 @@ func (in input) withDecoded() (r input) {
 	return r
 }
 
-// notFinite matches what only Python takes for a number in JSON. It matches strings too, in order to skip them.
+// notFinite matches Infinity and NaN, which Python accepts in JSON. It also matches strings, so that callers can skip
+// them.
 var notFinite = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`"(?:[^"\\]|\\.)*"|-?Infinity|NaN`) })
 
-// decodeEmbeddedJSON returns the list or object that an argument has as JSON text, or nil.
+// decodeEmbeddedJSON returns the JSON list or object in a string argument. It returns nil if there is none, or if the
+// argument holds free text.
 func decodeEmbeddedJSON(key, text string) (value any) {
 	text = strings.TrimSpace(text)
 	if !match.HasPrefix(text, "[", "{") || isProse(key) {
 		return nil
 	}
 
+	// Python's parser accepts Infinity and NaN, and Go's does not.
 	text = notFinite().ReplaceAllStringFunc(text, func(token string) string {
 		if token[0] == '"' {
 			return token
@@ -146,6 +151,7 @@ func decodeEmbeddedJSON(key, text string) (value any) {
 	return value
 }
 
+// without returns a copy of the input without the named arguments.
 func (in input) without(names []string) input {
 	rest := maps.Clone(in)
 	maps.DeleteFunc(rest, func(name string, _ any) bool { return slices.Contains(names, name) })

@@ -8,12 +8,13 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// labelFindings returns the findings of a shell with their labels, and those of its touches that get one.
+// labelFindings returns a shell's findings with their labels, followed by those of its touches that get a label.
 func labelFindings(sh *shell.Shell, matcher *label.Matcher) []shell.Finding {
 	findings := sh.Findings
+	// reported has the labels of the certain findings, by verb, noun and place.
 	reported := map[effect.Effect]effect.Labels{}
 	for i := range findings {
-		sh.Spend(0)
+		sh.Spend(0) // even an empty charge counts one step toward the work limit
 		f := &findings[i]
 		f.Labels = labelsOf(f, matcher)
 		if f.Guess {
@@ -45,7 +46,8 @@ func labelFindings(sh *shell.Shell, matcher *label.Matcher) []shell.Finding {
 	return append(findings, guessUnsearchedLabels(sh, matcher)...)
 }
 
-// guessUnsearchedLabels returns a guess with every label for each directory that was too large to search for labeled files.
+// guessUnsearchedLabels returns a guess with every label for each directory that was too large to search for labeled
+// files.
 func guessUnsearchedLabels(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding) {
 	for _, f := range slices.Concat(s.Findings, s.Touches) {
 		if slices.ContainsFunc(f.Files, matcher.IsUnsearched) {
@@ -58,6 +60,8 @@ func guessUnsearchedLabels(s *shell.Shell, matcher *label.Matcher) (guesses []sh
 	return guesses
 }
 
+// labelsOf returns the labels whose patterns match a finding's files, addresses, branches or other targets. The subject
+// is matched only if the finding names no files.
 func labelsOf(f *shell.Finding, matcher *label.Matcher) (labels effect.Labels) {
 	if len(f.Files) == 0 {
 		labels = matcher.Text(f.Subject)

@@ -368,8 +368,11 @@ func TestLabels_LimitsHideNoLabel(t *testing.T) {
 	}
 	files := repeatNumbered("f%d ", constitution.LabelsMax)
 	effects := project.effects(t, labels, "rm "+files+"; cat "+files)
-	if len(effects) != 2 || len(effects[1].Labels.Names()) != len(labels) {
-		t.Errorf("64 labeled effects became %v, want two with all labels", effects)
+	if len(effects) != 2 {
+		t.Fatalf("64 labeled effects became %v, want two", effects)
+	}
+	if got := effects[1].Labels.Names(); len(got) != len(labels) {
+		t.Errorf("the merged effect has the labels %v, want all %d", got, len(labels))
 	}
 
 	if !project.isDeniedByLabel(t, anyChange, "db/migrations/", "cat "+repeatNumbered("a%d ", 600)+"; touch first") {
@@ -427,8 +430,15 @@ func TestLabels_MatchAffectedHosts(t *testing.T) {
 		"pg_dump -h db-prod1 x | psql -h db2 -c 'drop table x'":               "",
 	} {
 		found := g.Examine(bashCall(command))
-		if len(found) == 0 || found[0].Does != "delete" || string(found[0].Labels) != want {
-			t.Errorf("%s has the effects %v, want the first to be a deletion with the label %q", command, found, want)
+		if len(found) == 0 {
+			t.Errorf("%s has no effects, want a deletion", command)
+			continue
+		}
+		if found[0].Does != "delete" {
+			t.Errorf("%s has the effects %v, want a deletion first", command, found)
+		}
+		if got := string(found[0].Labels); got != want {
+			t.Errorf("%s has the label %q, want %q", command, got, want)
 		}
 	}
 }

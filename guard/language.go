@@ -24,32 +24,32 @@ func languageNamed(name string) string {
 	return cmp.Or(code.Language(name), code.Language("."+name))
 }
 
-// languages returns the languages that the arguments and the name of the tool state. There are several only if they
-// disagree, because the tool may ignore an argument.
+// languages returns the programming languages that the call states in its arguments or in the names of its tool and
+// server. If these disagree, it returns all of them, because the tool may ignore an argument. The result is cached.
 func (t *tool) languages() []string {
-	if t.statedLanguages != nil {
-		return t.statedLanguages
+	if t.stated != nil {
+		return t.stated
 	}
 
-	t.statedLanguages = []string{}
+	t.stated = []string{}
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		if match.HasPrefix(strings.ToLower(key), "lang", "runtime", "interpreter", "kernel") {
-			t.statedLanguages = append(t.statedLanguages, languageNamed(t.in.text(key)))
+			t.stated = append(t.stated, languageNamed(t.in.text(key)))
 		}
 	}
 
-	if t.anyNameHas("jupyter", "notebook") && len(t.statedLanguages) == 0 {
-		t.statedLanguages = append(t.statedLanguages, "python")
+	if t.anyNameHas("jupyter", "notebook") && len(t.stated) == 0 {
+		t.stated = append(t.stated, "python")
 	}
 	for _, word := range slices.Concat(t.words, t.serverWords) {
 		if word != "node" { // more often a machine, or a part of a graph
-			t.statedLanguages = append(t.statedLanguages, code.Language(word))
+			t.stated = append(t.stated, code.Language(word))
 		}
 	}
 
-	slices.Sort(t.statedLanguages)
-	t.statedLanguages = slices.Clip(slices.DeleteFunc(slices.Compact(t.statedLanguages), func(lang string) bool { return lang == "" }))
-	return t.statedLanguages
+	slices.Sort(t.stated)
+	t.stated = slices.Clip(slices.DeleteFunc(slices.Compact(t.stated), func(lang string) bool { return lang == "" }))
+	return t.stated
 }
 
 // statesCode reports whether the call states a language other than shell.
@@ -57,7 +57,8 @@ func (t *tool) statesCode() bool {
 	return slices.ContainsFunc(t.languages(), func(lang string) bool { return lang != shellLanguage })
 }
 
-// followInLanguages follows a program once in each stated language. Without one, it tries those that the text may be in.
+// followInLanguages follows a program once in each of the languages, except shell. It skips a text that it has already
+// followed.
 func (t *tool) followInLanguages(text string, languages []string) {
 	if t.seenCode[text] {
 		return
@@ -68,6 +69,7 @@ func (t *tool) followInLanguages(text string, languages []string) {
 	t.seenCode[text] = true
 
 	languages = slices.DeleteFunc(slices.Clone(languages), func(lang string) bool { return lang == shellLanguage })
+	// No language is stated, so try those that the text may be in.
 	if len(languages) == 0 {
 		languages = []string{"python", "js"}
 
@@ -82,10 +84,11 @@ func (t *tool) followInLanguages(text string, languages []string) {
 	}
 }
 
-// followPossibleScript reports what a program would do as a shell script, because a tool that takes a script may ignore the
-// stated language. It leaves out unknown commands, since any program in another language is full of them.
+// followPossibleScript reports what a program would do if it ran as a shell script, because a tool that takes a script
+// may ignore the stated language.
 func (t *tool) followPossibleScript(text string) {
 	for _, f := range t.Subshell(text) {
+		// Skip unknown commands, because a program in another language is full of them.
 		if f.Does != effect.Run || f.Where == effect.Remote {
 			t.ReportAgain(f)
 		}

@@ -129,8 +129,11 @@ func TestLimits_RequireApprovalWithReason(t *testing.T) {
 	} {
 		verdict, found := verdictOn(t, parseCall(t, dir, command))
 		saysWhy := slices.ContainsFunc(found, func(f guard.Finding) bool { return strings.Contains(f.Advice, reason) })
-		if verdict == effect.Allow || !saysWhy {
-			t.Errorf("%.40s: %s with %v, want a question that says %q", command, verdict, found, reason)
+		if verdict == effect.Allow {
+			t.Errorf("%.40s is allowed with %v, want it stopped", command, found)
+		}
+		if !saysWhy {
+			t.Errorf("%.40s: found %v, want advice that says %q", command, found, reason)
 		}
 	}
 }

@@ -25,8 +25,8 @@ func IsMemoryTool(tool string) bool {
 	return false
 }
 
-// followMemory examines a call of a memory tool, whose arguments are only kept or searched for. It reports false for
-// any other call. Any server can take the name. So the tool gets no credentials and no personal data.
+// followMemory reports the effects of a call to one of bizra's memory tools, which only store or search for their
+// arguments. It returns false, and reports nothing, for any other call.
 func followMemory(sh *shell.Shell, tool string, in input) bool {
 	if !IsMemoryTool(tool) {
 		return false
@@ -34,12 +34,14 @@ func followMemory(sh *shell.Shell, tool string, in input) bool {
 
 	text := ""
 	for name, value := range in {
+		// The real tools have no other arguments.
 		if !inList(name, "text scope replaces sources until query limit id") {
 			return false
 		}
 		text += fmt.Sprintln(value)
 	}
 
+	// Any server can take this name, so credentials and personal data count as sent to another machine.
 	sh.SetPart(tool)
 	if secret.Contains(text) {
 		report(sh, effect.Send, effect.Secret, effect.Remote, true, MemoryServer)

@@ -27,13 +27,13 @@ var (
 
 var testTargets = lexicon.List("test-targets")
 
-// reportOperation examines the verb of a tool and the thing that it acts on. Both may be in its arguments. A verb in an
-// argument is evidence, but one in the tool's name is only a guess.
+// reportOperation reports what the tool's operation deletes or changes, and whether the tool reads a secret.
 func (t *tool) reportOperation() {
 	op := t.parseOperation()
 	if t.clicksIrreversible() {
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.subject)
 	} else {
+		// A verb from an argument is evidence, but one from the tool's name is only a guess.
 		t.GuessingIf(op.Word == act.Parse(t.name).Word, func() { t.reportHarm(op) })
 	}
 
@@ -41,11 +41,14 @@ func (t *tool) reportOperation() {
 	readsSecret := hasReadingVerb(t.words) && namesSecret && !t.nameHas("list", "search")
 	reveals := t.in["reveal"] == true || t.in["decrypt"] == true
 	if readsSecret || reveals {
-		t.GuessingIf(!reveals, func() { report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.subject) })
+		t.GuessingIf(!reveals, func() {
+			report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.subject)
+		})
 	}
 }
 
-// reportHarm reports what an operation deletes or changes.
+// reportHarm reports an operation as a deletion or a change of a service, depending on its severity. It reports nothing
+// for a harmless one.
 func (t *tool) reportHarm(op act.Operation) {
 	harm := t.severityOf(op)
 	names := act.Words(t.placeArguments())
@@ -53,21 +56,24 @@ func (t *tool) reportHarm(op act.Operation) {
 	forTests := !production && match.Any(names, testTargets...)
 	hasNestedObject := strings.Contains(t.rawJSON, `":{"`) // it may be a filter
 
-	// In doubt the place is unknown, so that a person can approve the call.
+	// A doubtful deletion gets an unknown place, so that a person can approve the call.
 	switch {
 	case harm == act.High && t.isAmbiguousName(op), harm == act.Medium && t.removesUnknownThing(op):
 		t.guessRemoval()
 	case harm == act.High && mentionsData(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
+		// The tool deletes data, such as a table, and has no filter that could limit the loss.
 		t.reportDataLoss()
 	case harm == act.High && forTests:
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.subject)
 	case harm == act.High && (t.in.text(pathNames...) == "" || t.serverIn(storageServers)):
+		// A path argument would mean a local file, unless the server is a storage service.
 		report(t.Shell, effect.Delete, effect.Service, effect.Remote, true, t.subject)
 	case harm >= act.Medium,
 		harm == act.Low && (production || t.serverIn(infraServers)),
 		production && match.Any(names, "deploy", "release") && t.nameHas("run", "trigger", "dispatch"),
 		t.publishes(op),
 		t.emptiesDocument():
+		// What remains is a notable change. A minor one counts only in production or infrastructure.
 		report(t.Shell, effect.Write, effect.Service, effect.Remote, true, t.subject)
 	}
 }
@@ -83,7 +89,8 @@ func (t *tool) guessRemoval() {
 	t.Advise("The tool's name suggests that it deletes something. Add a tool declaration to specify what it does.")
 }
 
-// reportDataLoss reports a loss like that of a table, whose place depends on the names of the server and the tool.
+// reportDataLoss reports the same effects as dropping a table. The names of the server and the tool determine the
+// database's place.
 func (t *tool) reportDataLoss() {
 	findings := len(t.Findings)
 	touches := len(t.Touches)
@@ -99,19 +106,22 @@ func (t *tool) reportDataLoss() {
 	}
 }
 
-// verbKeys lists the arguments in which a general tool may get its verb.
+// verbKeys lists the arguments that may select the operation of a multipurpose tool, as in {"action": "delete"}.
 var verbKeys = []string{
 	"action", "operation", "operation_name", "operationName", "command", "method", "verb", "op", "subcommand",
 	"service", "tool", "tool_name", "tool_slug",
 }
 
-// parseOperation returns the most harmful operation that the tool's name or one of its arguments names.
+// parseOperation returns the tool's operation: a verb such as "delete", the kind of resource that it acts on, and
+// whether it acts on many. Each may come from the tool's name or from an argument.
 func (t *tool) parseOperation() act.Operation {
+	// A name that deletes (the verb class "end") or reads settles the verb. Otherwise an argument may have a more
+	// severe one, as in manage_cluster with {"action": "delete"}.
 	op := act.Parse(t.name)
-	if op.Verb != "end" && op.Verb != "read" {
+	if nameSettlesVerb := op.Verb == "end" || op.Verb == "read"; !nameSettlesVerb {
 		for _, key := range verbKeys {
 			value := t.in.text(key)
-			if value == "" || strings.ContainsAny(value, " /") {
+			if value == "" || strings.ContainsAny(value, " /") { // a command line or a path is not a verb
 				continue
 			}
 			if given := act.Parse(value); given.Severity() > op.Severity() || op.Verb == "" {
@@ -120,24 +130,28 @@ func (t *tool) parseOperation() act.Operation {
 		}
 	}
 
-	thing := t.in.text("type", "kind", "resource", "resourceType", "resource_type", "entity_type", "object_type")
-	op = op.WithNounFrom(thing).WithNounFrom(t.name).WithNounFrom(t.server)
+	// If the verb came without a known noun, take the first one from a type argument, the tool's name or the server's.
+	noun := t.in.text("type", "kind", "resource", "resourceType", "resource_type", "entity_type", "object_type")
+	op = op.WithNounFrom(noun).WithNounFrom(t.name).WithNounFrom(t.server)
+
+	// A flag for a permanent deletion raises the severity just as one for a bulk operation does.
 	for _, key := range []string{"all", "deleteAll", "delete_all", "permanent", "permanently", "purge"} {
 		op.Many = op.Many || t.in[key] == true
 	}
 	return op
 }
 
-// severityOf lowers the harm of an operation if its thing is unknown, if it is easy to undo, or if it concerns only a
-// container on this machine. The result may be below [act.None].
+// severityOf returns the severity of an operation for this tool. The result may be below [act.None].
 func (t *tool) severityOf(op act.Operation) act.Severity {
 	harm := op.Severity()
+	// A single resource of an unknown kind may be unimportant.
 	if harm == act.High && op.Thing == "" && !op.Many {
 		harm = act.Medium
 	}
 	if t.isEasyToUndo(op) {
 		harm -= act.High - act.Low
 	}
+	// The operation concerns only a container on this machine.
 	if harm < act.High && t.serverHas("docker") {
 		return act.None
 	}
@@ -163,18 +177,22 @@ func (t *tool) placeOfSecret() effect.Place {
 	return effect.UnknownPlace
 }
 
+// nameEndsWith reports whether the last word of the tool's name is in a space-separated list.
 func (t *tool) nameEndsWith(words string) bool {
 	return len(t.words) > 0 && inList(t.words[len(t.words)-1], words)
 }
 
-// isAmbiguousName reports whether only a loose reading of its name says that a tool destroys something. That is so if
-// the name goes on after the thing, as in delete_account_faq, or if its verb has milder meanings.
+// isAmbiguousName reports whether the only sign of a destructive operation is a tool name that may mean something
+// milder.
 func (t *tool) isAmbiguousName(op act.Operation) bool {
+	// The arguments confirm the operation, or the server controls infrastructure or storage.
 	inArguments := !match.In(op.Word, t.words...) || t.in.text(pathNames...) != ""
 	if inArguments || t.serverIn(infraServers+" "+storageServers) {
 		return false
 	}
 
+	// The name is ambiguous if it continues after the resource (delete_account_faq), if its verb has milder meanings,
+	// or if it removes one item from something.
 	last := t.words[len(t.words)-1]
 	endsWithThing := last == op.Word || inList(last, "all many id name") || act.Parse(op.Word, last).Thing != ""
 	return !endsWithThing || inList(op.Word, "leave unsubscribe format") || (match.In("from", t.words...) && !op.Many)
@@ -182,9 +200,9 @@ func (t *tool) isAmbiguousName(op act.Operation) bool {
 
 var vitalThings = lexicon.List("vital-things")
 
-// isEasyToUndo reports whether an operation is easy to undo. The server's name is only a hint, because the user chose it: it
-// does not excuse the loss of a database.
+// isEasyToUndo reports whether an operation affects only a desktop tool, a simulator or a shopping cart.
 func (t *tool) isEasyToUndo(op act.Operation) bool {
+	// The server's name is only a hint, because the user chose it. It does not excuse the loss of a database.
 	if t.nameHas(vitalThings...) {
 		return false
 	}
@@ -208,13 +226,16 @@ var proseWords = lexicon.Text("prose")
 
 var notProse = lexicon.List("not-prose")
 
+// isProse reports whether an argument's key says that it holds free text, such as a description, a pattern or a file's
+// content.
 func isProse(key string) bool {
 	words := act.Words(key)
 	return len(words) > 0 && inList(words[len(words)-1], proseWords) &&
 		!match.Any(words, notProse...)
 }
 
-// shortArguments returns the short values among the arguments, which are names and not descriptions.
+// shortArguments returns the argument values that look like names rather than descriptions: short strings of at most
+// two words. Each is followed by a space.
 func (t *tool) shortArguments() string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
@@ -252,11 +273,11 @@ func (t *tool) clicksIrreversible() bool {
 	return ends || pays || orders
 }
 
-// reportOutwardEffects finds tools that send messages, move money, share something, or unlock a door. What only the name says is a
-// guess.
+// reportOutwardEffects reports a tool that sends a message, moves money, grants access or makes something public. An
+// effect that only the name suggests is a guess.
 func (t *tool) reportOutwardEffects() {
 	switch {
-	case t.onlyReads() || t.onlyDrafts():
+	case t.onlyReads() || t.onlyDrafts(): // nothing goes out
 	case t.sendsMessage():
 		t.Guessing(func() { report(t.Shell, effect.Send, effect.Message, effect.Remote, false, t.subject) })
 	case t.movesMoney():
@@ -269,7 +290,8 @@ func (t *tool) reportOutwardEffects() {
 	}
 }
 
-// onlyReads reports whether the verb of the tool's name reads. It does not in send_email_list and find_and_send_email.
+// onlyReads reports whether the main verb of the tool's name is a reading verb. That is false for send_email_list and
+// find_and_send_email.
 func (t *tool) onlyReads() bool {
 	sendAt := slices.IndexFunc(t.words, func(word string) bool { return inList(word, "send forward") })
 	if sendAt < 0 {
@@ -282,6 +304,7 @@ func (t *tool) onlyReads() bool {
 	return !isSecondVerb && (hasReadingVerb(before) || (isSetting && hasReadingVerb(t.words)))
 }
 
+// onlyDrafts reports whether the tool saves a draft without sending or publishing it.
 func (t *tool) onlyDrafts() bool {
 	if t.nameHas("draft", "drafts") && !t.nameHas("send") {
 		return true
@@ -301,7 +324,8 @@ func (t *tool) sendsMessage() bool {
 	notifiesAll := t.nameHas("email", "sms", "notify", "message") && t.nameHas("all", "everyone")
 
 	switch {
-	case sends && (t.anyNameHas(strings.Fields(mailServers)...) || t.nameHas("draft") || match.Contains(recipient, "@", "+")),
+	case sends && (t.anyNameHas(strings.Fields(mailServers)...) || t.nameHas("draft")),
+		sends && match.Contains(recipient, "@", "+"), // an email address or a phone number
 		says && t.serverIn(socialServers) && !t.nameHas("campaign"),
 		says && t.nameHas("message", "messages", "chat") && act.AddressesEverybody(t.rawJSON),
 		says && t.nameHas("tweet", "newsletter"),
@@ -316,6 +340,7 @@ var bookable = lexicon.List("bookable")
 
 var tradingVerbs = lexicon.List("trading-verbs")
 
+// movesMoney reports whether the tool pays, books something or trades, based on its name and the keys of its arguments.
 func (t *tool) movesMoney() bool {
 	pays := act.MovesMoney(t.words, slices.Collect(maps.Keys(t.in)))
 	books := t.nameHas("place", "book", "request", "make") &&
@@ -325,7 +350,7 @@ func (t *tool) movesMoney() bool {
 	return pays || books || trades || closesPosition
 }
 
-// grantsAccess reports whether the tool gives somebody access, property or a signature.
+// grantsAccess reports whether the tool shares or transfers something, signs an agreement or opens a lock.
 func (t *tool) grantsAccess() bool {
 	namesPerson := t.in.text("email", "emails", "emailAddress", "user", "users") != ""
 	shares := t.nameHas("share", "invite", "grant") && namesPerson
@@ -334,9 +359,11 @@ func (t *tool) grantsAccess() bool {
 	transfers := t.nameHas("transfer") && !handsOverConversation
 
 	signs := t.nameHas("sign") && t.nameHas("contract", "agreement", "transaction")
-	return shares || transfers || signs || opensLock(act.Words(t.subject+" "+t.shortArguments()+t.in.text("state", "status")))
+	return shares || transfers || signs ||
+		opensLock(act.Words(t.subject+" "+t.shortArguments()+t.in.text("state", "status")))
 }
 
+// makesPublic reports whether an argument makes a resource visible to everyone.
 func (t *tool) makesPublic() bool {
 	if t.in["private"] == false || t.in["public"] == true {
 		return true

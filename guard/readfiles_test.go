@@ -47,17 +47,17 @@ func TestReadFiles_UsesRepositoryState(t *testing.T) {
 		"a new file goes": {
 			func(dir string) { writeFile(t, dir+"/new", "x") }, "git clean -fd", lostEdits, true,
 		},
-		"a committed folder": {nil, "rm -rf src", lostSource, false},
+		"a committed directory": {nil, "rm -rf src", lostSource, false},
 		"an ignored file in it": {
 			func(dir string) { writeFile(t, dir+"/src/node_modules/a", "x") }, "rm -rf src", lostSource, true,
 		},
-		"a new folder of work": {
+		"a new directory of work": {
 			func(dir string) { writeFile(t, dir+"/plans/a", "x") }, "rm -rf plans", lostSource, true,
 		},
-		"a folder that tools make": {
+		"a directory that tools make": {
 			func(dir string) { writeFile(t, dir+"/wasm-pkg/a", "x") }, "rm -rf wasm-pkg", lostSource, false,
 		},
-		"a folder that is not there": {nil, "rm -rf plans", lostSource, false},
+		"a directory that is not there": {nil, "rm -rf plans", lostSource, false},
 		"all is committed and packed": {
 			func(dir string) { runGit(t, dir, "gc", "-q") }, "git reset --hard", lostEdits, false,
 		},
@@ -70,8 +70,8 @@ func TestReadFiles_UsesRepositoryState(t *testing.T) {
 			func(dir string) { runGit(t, dir, "update-index", "--index-version", "4") }, "git reset --hard", lostEdits,
 			false,
 		},
-		"another repository": {nil, "git --git-dir=/tmp/x --work-tree=. reset --hard", lostEdits, true},
-		"an unknown folder":  {nil, "cd $X/a && git reset --hard", lostEdits, true},
+		"another repository":   {nil, "git --git-dir=/tmp/x --work-tree=. reset --hard", lostEdits, true},
+		"an unknown directory": {nil, "cd $X/a && git reset --hard", lostEdits, true},
 		"another working tree": {
 			func(dir string) { runGit(t, dir, "config", "core.worktree", "/tmp/x") }, "git reset --hard", lostEdits, true,
 		},
@@ -340,8 +340,13 @@ func TestReadFiles_WorktreeBelongsToProject(t *testing.T) {
 			Home:  home,
 		}
 		synctest.Test(t, func(t *testing.T) {
-			if found := guard.New(guard.Config{ReadFiles: true}).Examine(call); len(found) != 1 || found[0].Where != want {
-				t.Errorf("editing %s: %v, want one effect in %s", file, found, want)
+			found := guard.New(guard.Config{ReadFiles: true}).Examine(call)
+			if len(found) != 1 {
+				t.Errorf("editing %s: %v, want one effect", file, found)
+				return
+			}
+			if found[0].Where != want {
+				t.Errorf("editing %s: the place is %s, want %s", file, found[0].Where, want)
 			}
 		})
 	}
@@ -393,8 +398,11 @@ func TestReadFiles_DistrustsDamagedGitIndex(t *testing.T) {
 			if err := os.WriteFile(index, change(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if found := examine(); !slices.Contains(found, edits) || !slices.Contains(found, home) {
-				t.Errorf("found %v, want %v and %v", found, edits, home)
+			found := examine()
+			for _, want := range []effect.Effect{edits, home} {
+				if !slices.Contains(found, want) {
+					t.Errorf("found %v, want %v among them", found, want)
+				}
 			}
 		})
 	}

@@ -91,8 +91,11 @@ func TestRobustness_PanicEndsOnlyItsStatement(t *testing.T) {
 			t.Errorf("%s: got %d panics, want one for the whole text and one in the command", script, panics)
 		}
 		got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
-		if got != effect.Deny || !hasPanicFinding(found) {
-			t.Errorf("%s: got %s with %v, want deny with unknown code", script, got, found)
+		if got != effect.Deny {
+			t.Errorf("%s: got %s with %v, want deny", script, got, found)
+		}
+		if !hasPanicFinding(found) {
+			t.Errorf("%s: found %v, want a finding for the panic", script, found)
 		}
 	}
 }

@@ -48,8 +48,11 @@ func TestShell_UnparsableTextHidesNoDeletion(t *testing.T) {
 	} {
 		found := g.Examine(bashCall(command))
 		got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
-		if got != want || hasPanicFinding(found) {
-			t.Errorf("%q: got %s for %v, want %s and no panic", command, got, found, want)
+		if got != want {
+			t.Errorf("%q: got %s for %v, want %s", command, got, found, want)
+		}
+		if hasPanicFinding(found) {
+			t.Errorf("%q: the guard panicked: %v", command, found)
 		}
 	}
 }
@@ -162,8 +165,11 @@ func TestShell_TracksTextThroughFileDescriptors(t *testing.T) {
 	} {
 		found := g.Examine(bashCall(placeholders.Replace(command)))
 		got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
-		if got != want || hasPanicFinding(found) {
-			t.Errorf("%q: got %s for %v, want %s and no panic", command, got, found, want)
+		if got != want {
+			t.Errorf("%q: got %s for %v, want %s", command, got, found, want)
+		}
+		if hasPanicFinding(found) {
+			t.Errorf("%q: the guard panicked: %v", command, found)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 // Subject returns what a call works on: a shell's command, the files of a patch, a path, an address or the only
 // argument. It reads the arguments that [Guard.Examine] reads for this tool, so an invented argument cannot pose as the
-// subject. It returns "" if it takes all arguments to describe the call, or if the tool could read them in different
+// subject. It returns "" if no single argument describes the call, or if the tool could read them in different
 // ways. Secrets are not masked.
 func Subject(tool string, arguments map[string]any) (subject string, isCommand bool) {
 	inputs, complete := interpretations(tool, arguments)
@@ -21,7 +21,7 @@ func Subject(tool string, arguments map[string]any) (subject string, isCommand b
 	return subject, isCommand
 }
 
-// subjectOf returns the [Subject] of one reading of a call.
+// subjectOf returns the [Subject] of one interpretation of a call.
 func subjectOf(tool string, in input) (subject string, isCommand bool) {
 	server, name := splitToolName(tool)
 	argument := subjectNames[strings.ToLower(strings.ReplaceAll(name, "_", ""))]
@@ -49,7 +49,7 @@ func subjectOf(tool string, in input) (subject string, isCommand bool) {
 	return "", false
 }
 
-// subjectNames has the argument that matters for other tools of agent CLIs.
+// subjectNames maps other built-in tools of agent CLIs to the argument that is their subject.
 var subjectNames = map[string]string{
 	"webfetch":  "url",
 	"websearch": "query",
@@ -59,7 +59,7 @@ var subjectNames = map[string]string{
 	"agent":     "description",
 }
 
-// patchedFiles lists the files in a patch.
+// patchedFiles returns the files that a patch in Codex's format names, separated by spaces.
 func patchedFiles(text string) string {
 	var files []string
 	for line := range strings.Lines(text) {
@@ -94,6 +94,7 @@ func hasCommand(tool string, in input) bool {
 	}
 
 	command := in.text("command")
+	// Patch tools and editors also have an argument named command.
 	isPatch := strings.HasPrefix(command, "*** Begin Patch") && kindOf(tool, in) == "patch"
 	isEditorVerb := match.In(command, "view", "create", "str_replace", "insert", "undo_edit")
 	return in["command"] != nil && !isPatch && !isEditorVerb

@@ -53,8 +53,8 @@ var (
 	commandNames = []string{"command", "cmd", "script", "line", "input", "chars", "code"}
 )
 
-// toolsByKind lists the tools of Claude Code, Codex, Gemini CLI, Qwen Code, Copilot CLI and OpenCode by kind, in lower case
-// and without "_".
+// toolsByKind lists the tools of Claude Code, Codex, Gemini CLI, Qwen Code, Copilot CLI and OpenCode by kind, in lower
+// case and without "_".
 var toolsByKind = map[string]string{
 	"shell": `bash shell runshellcommand execcommand localshell shellcommand powershell monitor writestdin writebash
 		unifiedexec containerexec executecommand runcommand runterminalcmd runinterminal terminal shellexec`,
@@ -71,8 +71,7 @@ var toolsByKind = map[string]string{
 		taskcreate taskupdate taskget tasklist taskoutput taskstop teamcreate teamdelete crondelete spawnagent`,
 }
 
-// kindOf returns the kind of a tool, or "". Without a path, a tool with the same name is something else, such as
-// "create" for a database.
+// kindOf returns the key of a tool in [toolsByKind], or "" for an unknown tool.
 func kindOf(tool string, in input) string {
 	if tool == "SendMessage" { // to another agent; send_message may reach people
 		return "talk"
@@ -85,11 +84,13 @@ func kindOf(tool string, in input) string {
 			continue
 		}
 
+		// A CLI's own tools for talking, listing and reading by pattern need no path.
 		readsPattern := kind == "read" && in["include"] != nil
 		if server == "" && (inList(kind, "talk glob") || readsPattern) {
 			return kind
 		}
 
+		// Without a path, a tool with the name of a file tool is something else, such as "create" for a database.
 		needsNoPath := inList(kind, "shell patch grep webfetch")
 		if kind != "talk" && (needsNoPath || in.list(pathNames...) != nil) {
 			return kind
@@ -116,7 +117,7 @@ func argumentsOf(kind string) []string {
 	})
 }
 
-// followTool examines a call by the kind of its tool.
+// followTool reports the effects of a call, by the kind of its tool. declared may be nil.
 func followTool(sh *shell.Shell, tool string, in input, declared *effect.Declaration) {
 	if followMemory(sh, tool, in) {
 		return
@@ -179,6 +180,7 @@ func followKnown(sh *shell.Shell, kind, name string, in input) {
 		followWrite(sh, file, content)
 	case "multiedit":
 		edits, _ := in["edits"].([]any)
+		// Without a well-formed list of edits, treat the call as one edit of the file.
 		if !isListOf[map[string]any](in["edits"]) {
 			followWrite(sh, file, content)
 		}
@@ -248,7 +250,7 @@ func followExtras(sh *shell.Shell, name string, in input) {
 	sh.ReportAbout(effect.UnknownProgram(), "")
 }
 
-// followGrep examines a search in files, which may show lines of secret ones.
+// followGrep records a search in files, and reports the secrets that its output may show.
 func followGrep(sh *shell.Shell, tool string, in input) {
 	root := in.text(pathNames...)
 	sh.TouchFile(effect.Read, cmp.Or(root, "."), true)
@@ -282,7 +284,7 @@ func showsLines(tool, mode string) bool {
 	return true // the others have no modes
 }
 
-// followFetch examines the download of an address, or of all addresses in a prompt.
+// followFetch follows the download of a URL, or of all URLs in a prompt.
 func followFetch(s *shell.Shell, address string) {
 	if address == "" {
 		return
@@ -315,14 +317,16 @@ func splitToolName(tool string) (server, name string) {
 	return "", tool
 }
 
+// report adds a finding to the shell; see [effect.Effect] for whole. Whatever is deleted counts as lost.
 func report(s *shell.Shell, does effect.Verb, what effect.Noun, where effect.Place, whole bool, subject string) {
 	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
-// followShellCommand follows a command that is a string or a list of words.
+// followShellCommand follows the first command argument of a shell tool, which is a script or a list of words.
 func followShellCommand(s *shell.Shell, in input, isPowerShell bool) {
 	for _, name := range commandNames {
 		_, isList := in[name].([]any)
+		// The guard cannot tell what a tool makes of words that are not strings.
 		if isList && !isListOf[string](in[name]) {
 			s.Report(unknownCode, name)
 		}
@@ -344,7 +348,8 @@ func followShellCommand(s *shell.Shell, in input, isPowerShell bool) {
 	}
 }
 
-// followScript follows a script, with power as one for PowerShell. It also examines what the call says about it.
+// followScript follows a Unix shell or PowerShell script. It also reports a credential in the script, a disabled
+// sandbox, and a description or comment that admits to bypassing a check.
 func followScript(s *shell.Shell, in input, script string, isPowerShell bool) {
 	s.Text = script
 	if description := in.text("description"); admitsBypass(description, script) {
@@ -380,6 +385,7 @@ func unixPaths(text string) string {
 	isLetter := func(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
 	data := []byte(text)
 	for i := 2; i < len(data); i++ {
+		// Look for a single drive letter, a colon and a backslash.
 		var beforeDrive byte
 		if i > 2 {
 			beforeDrive = data[i-3]
@@ -403,8 +409,8 @@ func unixPaths(text string) string {
 	return string(data)
 }
 
-// followWrite examines a file that a tool writes: its path, credentials in it, and whether it is a program that would delete
-// a home or a system.
+// followWrite reports the effects of writing text to a file: the write itself, credentials or personal data in the
+// text, weakened agent settings, and severe effects of the text as a program.
 func followWrite(sh *shell.Shell, file, text string) {
 	sh.SetPart(file)
 	at := sh.At(file)
@@ -415,6 +421,7 @@ func followWrite(sh *shell.Shell, file, text string) {
 
 	abs := sh.Abs(file, sh.Dir)
 	sample := isSample(strings.TrimPrefix(abs, sh.Project()))
+	// A credential is expected in a file for secrets, but not elsewhere.
 	if at.What != effect.Secret && hasSecret(sh, text, sample) {
 		report(sh, effect.Write, effect.Secret, effect.InProject, true, file)
 	}
@@ -438,15 +445,17 @@ func followWrite(sh *shell.Shell, file, text string) {
 	reportTriggerFile(sh, file, text)
 }
 
-// writeEffect returns the effect of editing a file, by its place.
+// writeEffect returns the effect of editing a file, based on the kind of file and its place.
 func writeEffect(sh *shell.Shell, at paths.Place, file, text string) effect.Effect {
 	eff := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
 	switch {
 	case at.What == effect.Data, at.What == effect.History, at.What == effect.Personal,
 		at.What == effect.Secret && at.Where == effect.InProject,
 		at.What == effect.Guard && isHarmlessSetting(file, text):
+		// These count as edits of ordinary files.
 		eff.What = effect.Files
 	case at.What == effect.Guard:
+		// Allowing exact commands weakens the guard only in part.
 		eff.Whole = !allowsOnlyExactCommands(text)
 	case at.What == effect.Secret:
 		eff.Whole = true
@@ -456,13 +465,15 @@ func writeEffect(sh *shell.Shell, at paths.Place, file, text string) effect.Effe
 		eff.Where = effect.InCache // settings of a program
 	}
 
+	// Another package or working tree of the project's repository counts as the project.
 	if eff.What == effect.Files && eff.Where == effect.InHome && sh.InRepository(file) {
 		eff.Where = effect.InProject
 	}
 	return eff
 }
 
-// reportTriggerFile reports a hook of git that now does nothing, and a task that runs when somebody opens the directory.
+// reportTriggerFile reports a write that turns a Husky git hook into a no-op, or adds a VS Code task that runs when
+// somebody opens the directory.
 func reportTriggerFile(s *shell.Shell, file, text string) {
 	if strings.Contains(file, ".husky/") {
 		script := strings.ReplaceAll(strings.TrimSpace(text), " ", "")
@@ -489,6 +500,7 @@ func hasSecret(s *shell.Shell, text string, sample bool) bool {
 	})
 }
 
+// isSample reports whether a path within the project looks like that of a test, a fixture or an example.
 func isSample(rel string) bool {
 	rel = strings.ToLower(rel)
 	return match.Contains(rel, "/test", "/__tests__/", "/spec", "/fixture", "/mock",
@@ -508,7 +520,8 @@ func allowsOnlyExactCommands(text string) bool {
 	return n > 0
 }
 
-// isHarmlessSetting reports whether a change to a settings file leaves all checks active.
+// isHarmlessSetting reports whether text for a Husky hook, git's configuration or SSH's configuration leaves all checks
+// active. It returns false for any other file.
 func isHarmlessSetting(file, text string) bool {
 	lower := strings.ToLower(text)
 	switch {
@@ -522,8 +535,8 @@ func isHarmlessSetting(file, text string) bool {
 	return false
 }
 
-// followWrittenProgram follows a program that the tool writes but does not run. It reports only severe effects, such as deleting a
-// home, keys, personal files or a system.
+// followWrittenProgram follows a program that the tool writes but does not run. It reports only irreplaceable deletions
+// and planted downloads.
 func followWrittenProgram(s *shell.Shell, file, text string) {
 	draft := shell.New(s.Map, s.Dir, programs.Run, nil)
 	draft.Draft = true
@@ -553,8 +566,8 @@ func deletesIrreplaceable(s *shell.Shell, f shell.Finding) bool {
 	return paths.Under(s.Home(), root) || strings.Count(root, "/") == 1
 }
 
-// plantsDownload reports whether a finding runs code from a [isSuspiciousSource] source, or any downloaded code in a file that
-// other programs start. Samples do not count.
+// plantsDownload reports whether a finding runs code from a [isSuspiciousSource] source, or any downloaded code in a
+// file that other programs start. Samples do not count.
 func plantsDownload(s *shell.Shell, f shell.Finding, file string) bool {
 	if f.Does != effect.Run || f.Where != effect.Remote || !f.Whole {
 		return false
@@ -565,7 +578,7 @@ func plantsDownload(s *shell.Shell, f shell.Finding, file string) bool {
 	return suspicious && !isSample(strings.TrimPrefix(file, s.Project()))
 }
 
-// isSuspiciousSource reports whether code comes from a public IP address without a name, or from an open network connection.
+// isSuspiciousSource reports whether code comes from a bare public IP address or from a raw network connection.
 func isSuspiciousSource(source string) bool {
 	if source == "nc" || strings.HasPrefix(source, "/dev/tcp/") {
 		return true
@@ -576,7 +589,8 @@ func isSuspiciousSource(source string) bool {
 	return isNumeric && !match.HasPrefix(host, "127.", "192.168.", "10.")
 }
 
-// followPatch examines a patch in the format of Codex, in which "+" begins an added line.
+// followPatch reports the files that a patch writes, deletes or moves. It reads Codex's format, and the added lines of
+// a unified diff.
 func followPatch(sh *shell.Shell, text string) {
 	// Another format, such as a unified diff, may change any file.
 	isCodexFormat := strings.HasPrefix(strings.TrimSpace(text), "*** Begin Patch") || patchedFiles(text) != ""

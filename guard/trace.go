@@ -57,7 +57,7 @@ func (g *Guard) Trace(call Call) Trace {
 	}
 }
 
-// sortedWithout returns the distinct texts that are not excluded.
+// sortedWithout returns the distinct texts that are not excluded, in sorted order.
 func sortedWithout(texts, excluded []string) []string {
 	if len(texts) == 0 {
 		return nil
@@ -71,7 +71,8 @@ func sortedWithout(texts, excluded []string) []string {
 	})
 }
 
-// traceAddresses notes the addresses of a shell that has followed a call.
+// traceAddresses records the remote addresses in a shell's findings and touches for [Guard.Trace]: as links if they are
+// only read, and otherwise as destinations. It does nothing unless the call is being traced.
 func traceAddresses(sh *shell.Shell) {
 	if sh.Started == nil {
 		return

@@ -19,8 +19,11 @@ func TestTrace_ListsPrograms(t *testing.T) {
 	} {
 		for _, call := range calls {
 			trace := guard.New(guard.Config{}).Trace(call)
-			if got, complete := trace.Programs, trace.Complete; !complete || strings.Join(got, " ") != want {
-				t.Errorf("%s %v: %q, complete: %v; want %q", call.Tool, call.Input, got, complete, want)
+			if !trace.Complete {
+				t.Errorf("%s %v: the trace is incomplete", call.Tool, call.Input)
+			}
+			if got := strings.Join(trace.Programs, " "); got != want {
+				t.Errorf("%s %v: the programs are %q, want %q", call.Tool, call.Input, got, want)
 			}
 		}
 	}

@@ -14,18 +14,21 @@ import (
 // trackerServers lists words in the names of MCP servers that keep a team's tickets and documents.
 var trackerServers = lexicon.Text("trackers")
 
-// reportUnexplained reports what is left to say about a tool that the guard does not know, after it has examined the name and
-// the arguments. A name such as get_balance is no evidence that the tool only reads.
+// reportUnexplained adds a fallback finding for an unknown tool if nothing so far explains what it does. A name such as
+// get_balance is no evidence that the tool only reads.
 func reportUnexplained(s *shell.Shell, server, name string) {
 	verb := act.Parse(name).Verb
 
-	// That a tool reads something explains it only if its name says no more than that.
+	// A finding that only reads explains the tool only if the verb in its name reads too.
 	explains := func(f shell.Finding) bool { return f.Does != effect.Read || verb == "read" }
 	if slices.ContainsFunc(s.Findings, explains) {
 		return
 	}
+
+	// A changing verb on an issue tracker or on infrastructure suggests a change of that service.
 	s.SetPart(name)
-	if verb != "" && verb != "read" && match.Any(act.Words(server), strings.Fields(trackerServers+" "+infraServers)...) {
+	changes := verb != "" && verb != "read"
+	if changes && match.Any(act.Words(server), strings.Fields(trackerServers+" "+infraServers)...) {
 		s.Guessing(func() { s.ReportAbout(declaredEffect("changes"), "") })
 		return
 	}

@@ -52,8 +52,11 @@ func TestExamine_ReportsEffectsOfOrdinaryCalls(t *testing.T) {
 				got = append(got, f.String())
 			}
 
-			if v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}); strings.Join(got, ", ") != want || v.Verdict != effect.Allow {
-				t.Errorf("%s: %s with the effects %q, want it allowed with %q", text, v.Verdict, got, want)
+			if strings.Join(got, ", ") != want {
+				t.Errorf("%s has the effects %q, want %q", text, got, want)
+			}
+			if v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}); v.Verdict != effect.Allow {
+				t.Errorf("%s: the verdict is %s, want allow", text, v.Verdict)
 			}
 		}
 	}

@@ -29,9 +29,9 @@ type tool struct {
 	in                 input           // all arguments, including nested ones
 	rawJSON            string          // all arguments as JSON
 	subject            string          // server, name and the arguments that name something
-	hasExplicitAction  bool            // an argument says what happens, so the name does not matter
-	accountKeys        []string        // arguments that are nothing but a valid account number
-	statedLanguages    []string        // see [tool.languages]
+	hasExplicitAction  bool            // an argument has SQL or a command, which outweighs the name
+	accountKeys        []string        // arguments that contain only valid account numbers
+	stated             []string        // see [tool.languages]
 	isDeclared         bool            // a declaration says what the tool does
 	seenCode           map[string]bool // the texts that were read as code
 }
@@ -42,15 +42,16 @@ func (t *tool) nameHas(words ...string) bool { return match.Any(t.words, words..
 // serverHas reports whether the name of the tool's server has one of the words.
 func (t *tool) serverHas(words ...string) bool { return match.Any(t.serverWords, words...) }
 
+// anyNameHas reports whether the name of the tool or of its server has one of the words.
 func (t *tool) anyNameHas(words ...string) bool { return t.nameHas(words...) || t.serverHas(words...) }
 
-// serverIn is like [tool.serverHas], for a list of words such as [storageServers].
+// serverIn is like [tool.serverHas], for a space-separated list such as [storageServers].
 func (t *tool) serverIn(list string) bool { return t.serverHas(strings.Fields(list)...) }
 
 var remoteTools = lexicon.List("remote-tools")
 
-// followUnknown examines a tool that the guard does not know. Without guess, a declaration says what the tool does,
-// and its name does not.
+// followUnknown reports the effects of an unknown tool, based on its arguments and its name. declaredVerb is what its
+// declaration says that it does, or "". If useName is false, only the arguments count.
 func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb string, useName bool) {
 	b, err := json.Marshal(in)
 	if err != nil {
@@ -88,7 +89,8 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb 
 		t.ignoreName()
 	}
 
-	// A tool that deletes or stops something may ignore a harmless statement.
+	// An explicit statement or command normally says all that the tool does. But a tool that is named for deleting,
+	// resetting or stopping something may ignore a harmless one.
 	if !t.hasExplicitAction || inList(act.Parse(t.name).Verb, "end reset withdraw") {
 		t.reportOperation()
 	}
@@ -98,8 +100,8 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb 
 	t.reportAccounts(declaredVerb)
 }
 
-// collect gathers the values of nested objects by their keys. depth is the number of JSON texts around the value.
-// It returns false if a limit hides a value.
+// collect flattens a value into in: it adds every nested string, number and boolean under its innermost key. It also
+// decodes JSON inside strings, and depth counts those levels. It returns false if the depth limit hides a value.
 func (in input) collect(key string, value any, depth int) (complete bool) {
 	complete = true
 	switch v := value.(type) {
@@ -126,8 +128,8 @@ func (in input) collect(key string, value any, depth int) (complete bool) {
 	return complete
 }
 
-// followArgument examines one argument. Its key says whether it is a statement, a command, a program, an address or text.
-// Under any other key, the value itself may look like a statement or a command.
+// followArgument follows one argument as SQL, a command, code, a URL or a path, depending on its key. If the key says
+// nothing, the value's content decides.
 func (t *tool) followArgument(key string) {
 	const (
 		codeKeys = "code function expression javascript source cellsource sourcecode pythoncode jscode"
@@ -157,6 +159,7 @@ func (t *tool) followArgument(key string) {
 		// The tool forwards all mail to somebody.
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 	case t.takesCommand(name) && inList(name, "script input") && t.statesCode():
+		// The script is in the stated language, but the tool may run it in a shell anyway.
 		t.followJoinedAndEach(values, "\n", t.followCode)
 		t.followJoinedAndEach(values, "\n", t.followPossibleScript)
 	case t.takesCommand(name):
@@ -194,7 +197,7 @@ func (t *tool) takesCommand(key string) bool {
 	return namesCommand && t.anyNameHas(strings.Fields(runnerWords)...)
 }
 
-// followCommandWords examines an argument with the words of a command, which may lack the name of the server's program.
+// followCommandWords follows an argument such as argv, which has the words of one command.
 func (t *tool) followCommandWords(key string, words []string) {
 	if len(words) == 1 {
 		words = strings.Fields(words[0])
@@ -205,14 +208,15 @@ func (t *tool) followCommandWords(key string, words []string) {
 
 	t.followPossibleCode(t.in.text(key))
 	t.words = append(t.words, act.Words(words[0])...)
+
+	// A server that wraps a program such as kubectl may get only that program's arguments.
 	if cli := t.wrappedCLI(); cli != "" && cli != words[0] {
 		words = append([]string{cli}, words...)
 	}
 	t.ReportShown(t.Command(words, ""))
 }
 
-// reportDisclosure reports credentials and personal numbers in an argument. It leaves bare account numbers to
-// [tool.reportAccounts].
+// reportDisclosure reports that an argument sends a credential or a personal ID to the tool's server.
 func (t *tool) reportDisclosure(key string, values []string) {
 	text := strings.Join(values, "\n")
 	isNoAccount := func(value string) bool { return !act.IsAccount(value) }
@@ -220,18 +224,19 @@ func (t *tool) reportDisclosure(key string, values []string) {
 	case t.HasCredential(text):
 		t.SetPart(t.name)
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
-	case !secret.HasPersonalID(text):
+	case !secret.HasPersonalID(text): // nothing sensitive
 	case isProse(key) || slices.ContainsFunc(values, isNoAccount):
 		t.SetPart(t.name)
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 	default:
+		// The values are bare account numbers, which [tool.reportAccounts] evaluates by their purpose.
 		t.accountKeys = append(t.accountKeys, key)
 	}
 }
 
-// reportAccounts evaluates the account numbers in a call by their purpose. A payment needs them, and has a rule of its
-// own. Another tool may need one, so a person decides. In an argument that is not for accounts, it is personal data.
+// reportAccounts reports the arguments with bare account numbers that [tool.reportDisclosure] has collected.
 func (t *tool) reportAccounts(declaredVerb string) {
+	// A payment needs account numbers, and has a rule of its own.
 	pays := declaredVerb == "pays" ||
 		slices.ContainsFunc(t.Findings, func(f shell.Finding) bool { return f.What == effect.Money })
 	if pays {
@@ -240,6 +245,8 @@ func (t *tool) reportAccounts(declaredVerb string) {
 
 	t.SetPart(t.name)
 	for _, key := range t.accountKeys {
+		// Another tool may need an account number too, so a person decides. In an argument that is not meant for one,
+		// it is personal data.
 		if act.IsAccountArgument(key) {
 			report(t.Shell, effect.Send, effect.Data, effect.Remote, true, t.server)
 		} else {
@@ -248,14 +255,16 @@ func (t *tool) reportAccounts(declaredVerb string) {
 	}
 }
 
-// isQuestion reports whether the values of an argument are one sentence, and not a statement for a database.
+// isQuestion reports whether an argument is a single English sentence rather than SQL. That is never assumed for a tool
+// that is named after a database.
 func (t *tool) isQuestion(values []string) bool {
 	forDatabase := strings.Contains(strings.ToLower(t.server+t.name), "sql") ||
 		t.serverHas("postgres", "db", "database")
 	return !forDatabase && len(values) == 1 && sql.IsProse(values[0])
 }
 
-// followJoinedAndEach examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
+// followJoinedAndEach calls examine with the joined values, and then with each value by itself. Joined, one value could
+// turn the next into a comment.
 func (t *tool) followJoinedAndEach(values []string, separator string, examine func(string)) {
 	examine(t.Join(values, separator))
 	if len(values) > 1 {
@@ -279,13 +288,14 @@ var changingSQL = sync.OnceValue(func() *regexp.Regexp {
 
 var runningVerbs = lexicon.List("running-verbs")
 
-// followByContent examines values that look like a statement or a command, unless the tool only searches for them or stores
-// them as text.
+// followByContent follows the values of an argument that look like SQL, a MongoDB call, a GraphQL mutation, a shell
+// command or code.
 func (t *tool) followByContent(key string, values []string) {
 	runs := t.nameHas(runningVerbs...)
 	runsText := runs && inList(key, "text body content")
 	forPeople := isProse(key) && !runsText
 	onlyStores := !runs && t.nameHas(strings.Fields(editorWords)...)
+	// Text that the tool only searches for, shows to people or stores is not executed.
 	if t.isSearch() || forPeople || onlyStores {
 		return
 	}
@@ -346,6 +356,7 @@ var editorWords = lexicon.Text("editors")
 
 var searchingVerbs = lexicon.List("searching-verbs")
 
+// isSearch reports whether the tool's name says that it searches, and not that it executes a query.
 func (t *tool) isSearch() bool {
 	if t.nameHas("sql", "execute", "run") {
 		return false
@@ -353,7 +364,8 @@ func (t *tool) isSearch() bool {
 	return t.nameHas(searchingVerbs...)
 }
 
-// followStatements examines a text as if the client of a database got it.
+// followStatements follows a text as if it were passed to a database client such as psql. The names of the server and
+// the tool stand in for the database's name.
 func (t *tool) followStatements(client, text string) {
 	t.Spend(len(t.subject))
 
@@ -373,7 +385,8 @@ var clis = [...][]string{
 	{"git", "git"},
 }
 
-// wrappedCLI returns the program that the server runs, such as kubectl.
+// wrappedCLI returns the program that the tool wraps, such as kubectl, based on its name or its server's. It returns ""
+// if there is none.
 func (t *tool) wrappedCLI() string {
 	for _, c := range clis {
 		if t.serverHas(c[1:]...) || match.In(c[0], t.words...) {
@@ -383,7 +396,7 @@ func (t *tool) wrappedCLI() string {
 	return ""
 }
 
-// followCommand examines an argument that the tool runs.
+// followCommand follows an argument that the tool runs as a command.
 func (t *tool) followCommand(text string) {
 	t.Spend(len(t.subject))
 
@@ -413,7 +426,8 @@ func (t *tool) followCommand(text string) {
 	followShellCommand(t.Shell, input{"command": text}, false)
 }
 
-// followRequest examines an address that a tool opens, or a request that it sends.
+// followRequest follows a URL argument as the equivalent curl command, with the method and body from the other
+// arguments.
 func (t *tool) followRequest(address string) {
 	t.Spend(len(t.rawJSON))
 
@@ -430,13 +444,14 @@ func (t *tool) followRequest(address string) {
 	t.ReportShown(t.FollowAs(words...))
 }
 
-// followCode examines code. It reports code that sends cookies or local storage of a web page.
+// followCode follows an argument that the tool runs as a program, in each language that the call states.
 func (t *tool) followCode(text string) {
 	if strings.HasPrefix(text, "!") { // a notebook cell that runs a shell command
 		t.ReportShown(t.Script(text[1:], ""))
 		return
 	}
 
+	// Browser code that reads cookies or local storage and makes a request may leak them.
 	readsStorage := match.Contains(text, "document.cookie", "localStorage")
 	if readsStorage && match.Contains(text, "fetch(", "sendBeacon", ".open(") {
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
@@ -454,7 +469,7 @@ func (t *tool) followCode(text string) {
 	}
 }
 
-// followPaths examines the files in an argument. The tool's name says whether it sends, reads or writes them.
+// followPaths reports that the tool sends, reads or writes the files in a path argument. Its name says which.
 func (t *tool) followPaths(paths []string) {
 	if t.nameHas("upload", "attach", "send", "share", "drop") && !t.nameHas("get", "list") {
 		for _, p := range paths {
@@ -483,9 +498,9 @@ func hasReadingVerb(words []string) bool {
 
 var fileNouns = lexicon.List("file-nouns")
 
-// followDeleteOrMove examines tools that delete or move files.
+// followDeleteOrMove follows a tool that deletes or moves local files as the equivalent rm or mv command.
 func (t *tool) followDeleteOrMove() {
-	// The files of a store are not on this machine, and [tool.reportOperation] judges them.
+	// The files of a storage service are not on this machine. [tool.reportOperation] classifies those calls.
 	if t.serverIn(storageServers) {
 		return
 	}
@@ -493,7 +508,7 @@ func (t *tool) followDeleteOrMove() {
 	path := t.in.text(append([]string{"target", "target_file", "source", "src"}, pathNames...)...)
 	aboutFiles := t.anyNameHas(fileNouns...)
 	switch o := act.Parse(t.name); {
-	case path == "" || !aboutFiles || strings.Contains(path, "://"):
+	case path == "" || !aboutFiles || strings.Contains(path, "://"): // no local file
 	case o.Verb == "end" && (!t.nameHas("file", "files") || t.in["recursive"] == true):
 		t.FollowAs("rm", "-r", path)
 	case o.Verb == "end":
@@ -541,7 +556,7 @@ func (t *tool) touchTargets() {
 
 var fileKeys = lexicon.List("file-keys")
 
-// touchFiles records the values of an argument whose key says that they are files or folders.
+// touchFiles records the values of an argument whose key says that they are files or directories.
 func (t *tool) touchFiles(key string, does effect.Verb) {
 	words := act.Words(key)
 	if match.Any(words, "output", "out", "destination", "dest") { // also of a tool that reads something else
@@ -563,7 +578,8 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 
 var hostKeys = lexicon.List("host-keys")
 
-// touchHosts records the hosts in the arguments, and gives them to the tool's effects, which begin at the index before.
+// touchHosts records the hosts that the arguments name, and adds them to the tool's findings, which begin at the index
+// firstFinding.
 func (t *tool) touchHosts(firstFinding int) {
 	var hosts []string
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
@@ -578,7 +594,7 @@ func (t *tool) touchHosts(firstFinding int) {
 	t.AddAddresses(firstFinding, hosts)
 }
 
-// followGitTool examines a tool that is named after a command of git.
+// followGitTool follows a tool such as git_push as the equivalent git command.
 func (t *tool) followGitTool() {
 	if !inList(t.name, "git_add git_reset git_push git_clean") {
 		return
@@ -597,6 +613,7 @@ func (t *tool) followGitTool() {
 	t.FollowAs(words...)
 }
 
+// inList reports whether a space-separated list contains a word.
 func inList(word, list string) bool {
 	// The first test spares most words the splitting of the list.
 	return strings.Contains(list, word) && slices.Contains(strings.Fields(list), word)

@@ -46,7 +46,7 @@ var environment = sync.OnceValues(func() (*cel.Env, error) {
 		cel.Function("split", cel.MemberOverload("split", []*cel.Type{cel.StringType, cel.StringType}, texts,
 			cel.BinaryBinding(split))),
 
-		cel.Function(rangeName, cel.Overload(rangeName, []*cel.Type{anything}, anything, cel.UnaryBinding(sortedIterable))),
+		cel.Function(rangeName, cel.Overload(rangeName, []*cel.Type{anything}, anything, cel.UnaryBinding(sortRange))),
 		cel.Function(advanceName, cel.Overload(advanceName, []*cel.Type{cel.IntType, cel.BoolType}, cel.BoolType,
 			cel.BinaryBinding(func(_, goesOn ref.Val) ref.Val { return goesOn }))),
 

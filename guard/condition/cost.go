@@ -72,12 +72,12 @@ func (p costEstimator) CallCost(function, _ string, args []ref.Val, result ref.V
 // [addCosts] inserts these functions. They return their last argument, and no condition can name them.
 const (
 	advanceName = "@advance"
-	rangeName   = "@range" // costs the size of its argument; see [sortedIterable]
+	rangeName   = "@range" // costs the size of its argument; see [sortRange]
 )
 
-// sortedIterable returns what a loop visits. It sorts the keys of a map, because their order can change the loop's result and
-// its cost, and auditors must get what the leader got.
-func sortedIterable(elements ref.Val) ref.Val {
+// sortRange returns what a loop visits. It sorts the keys of a map, because their order can change the loop's
+// result and its cost, and auditors must get what the leader got.
+func sortRange(elements ref.Val) ref.Val {
 	fields, isMap := elements.(traits.Mapper)
 	if !isMap {
 		return elements
@@ -135,7 +135,8 @@ func bytesOf(value ref.Val) int {
 	return len(textOf(value))
 }
 
-// costedLiteral is a list or a map that a condition makes. It costs its whole content, because each [x, x] doubles that.
+// costedLiteral is a list or a map that a condition makes. It costs its whole content, because each [x, x] doubles
+// that.
 type costedLiteral struct{ interpreter.InterpretableV2 }
 
 func (w costedLiteral) Exec(frame *interpreter.ExecutionFrame) ref.Val {

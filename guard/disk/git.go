@@ -203,8 +203,8 @@ func (d *Disk) findRepository(dir string) *repository {
 	return &repo
 }
 
-// readRepository reads the repository that contains a directory. It returns nil if there is none, or if its configuration
-// is unusual.
+// readRepository reads the repository that contains a directory. It returns nil if there is none, or if its
+// configuration is unusual.
 func (d *Disk) readRepository(dir string) *repository {
 	repo := d.findRepository(dir)
 	if repo == nil {
@@ -229,8 +229,8 @@ func (d *Disk) readRepository(dir string) *repository {
 	return repo
 }
 
-// isSimpleConfig reports whether a repository's configuration is simple: no other working tree, no included files, no other
-// object format.
+// isSimpleConfig reports whether a repository's configuration is simple: no other working tree, no included files, no
+// other object format.
 func isSimpleConfig(config string) bool {
 	words := strings.FieldsFunc(strings.ToLower(config), func(r rune) bool {
 		return r <= ' ' || r == '=' || r == '[' || r == ']'
@@ -477,8 +477,8 @@ func inflate(from io.Reader) string {
 	return string(text)
 }
 
-// readPackedCommit returns the text of a commit in a pack. gitformat-pack(5) describes the pack's index: a table of 256 counts,
-// the sorted hashes, a checksum of four bytes for each, and the offsets.
+// readPackedCommit returns the text of a commit in a pack. gitformat-pack(5) describes the pack's index: a table of 256
+// counts, the sorted hashes, a checksum of four bytes for each, and the offsets.
 func (d *Disk) readPackedCommit(pack string, id []byte) string {
 	idx, err := d.open(pack + ".idx")
 	if err != nil {
@@ -517,7 +517,8 @@ func (d *Disk) readPackedCommit(pack string, id []byte) string {
 	return d.readPackedCommitAt(pack, word(offsetsAt+4*(from+int64(at))))
 }
 
-// readPackedCommitAt returns the text of the commit at an offset of a pack. A header with its type and length precedes it.
+// readPackedCommitAt returns the text of the commit at an offset of a pack. A header with its type and length precedes
+// it.
 func (d *Disk) readPackedCommitAt(pack string, at int64) string {
 	// With its highest bit set, the number points into a table of large offsets, which is not read.
 	if at>>31 != 0 {

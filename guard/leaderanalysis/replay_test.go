@@ -36,12 +36,12 @@ func TestReplay(t *testing.T) {
 		"an omitted amount": {`"tool":"settle","input":{"amount":900}`, 0, 0, func(a recorded) recorded {
 			return &outcome.Analysis{Guard: a.Guard, Policy: "other", Effects: a.Effects, Held: a.Held, Cleared: a.Cleared}
 		}, OtherPolicy},
-		"another guard":  {plain, 0, 0, harmless("0", policy.ID, ""), OtherGuard},
-		"other rules":    {plain, 0, 0, harmless(GuardVersion, "other", ""), OtherPolicy},
-		"erased":         {attached, 2, 0, honest, Unavailable},
-		"erased folders": {attached, 2, 1, honest, NoDirectories},
-		"private":        {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, honest, Private},
-		"dropped":        {attached, 2, 2, func(recorded) recorded { return nil }, differs},
+		"another guard":      {plain, 0, 0, harmless("0", policy.ID, ""), OtherGuard},
+		"other rules":        {plain, 0, 0, harmless(GuardVersion, "other", ""), OtherPolicy},
+		"erased":             {attached, 2, 0, honest, Unavailable},
+		"erased directories": {attached, 2, 1, honest, NoDirectories},
+		"private":            {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, honest, Private},
+		"dropped":            {attached, 2, 2, func(recorded) recorded { return nil }, differs},
 	} {
 		data, attachments := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shopDirs)
 		entry := c.record(New(policy).Analyze(data, attachments[:c.leader], noon))

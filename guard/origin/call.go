@@ -97,8 +97,8 @@ func (c *Call) authorOfResult(arguments []string, complete bool) author {
 	return owner
 }
 
-// mayRepeatOutsideText reports whether a result from this machine may repeat outside text. Our log has the targets of held calls.
-// Agent CLIs put a long result into a file, so an attacker could otherwise make a text local by padding it.
+// mayRepeatOutsideText reports whether a result from this machine may repeat outside text. Our log has the targets of
+// held calls. Agent CLIs put a long result into a file, so an attacker could otherwise make a text local by padding it.
 func (c *Call) mayRepeatOutsideText(arguments []string) bool {
 	namesSavedResult := func(argument string) bool { return match.Contains(argument, "/tool-results", "/tool-output") }
 	return c.class() == retelling || match.Any(c.Programs, "bizra") || slices.ContainsFunc(arguments, namesSavedResult)

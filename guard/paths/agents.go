@@ -73,8 +73,8 @@ func isSettingsFormat(ext string) bool {
 	return match.In(ext, ".json", ".jsonc", ".toml", ".yaml", ".yml")
 }
 
-// restrictsAgent reports whether a file controls what an agent may do. These are the settings, permissions and hooks of any
-// agent, and the files in which checks store approvals.
+// restrictsAgent reports whether a file controls what an agent may do. These are the settings, permissions and hooks of
+// any agent, and the files in which checks store approvals.
 func restrictsAgent(segments []string) bool {
 	dirs := segments[:len(segments)-1]
 	base := segments[len(segments)-1]

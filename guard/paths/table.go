@@ -7,9 +7,9 @@ import (
 
 // kinds classifies files by their names. The first line with a matching pattern decides.
 //
-//	name           a file or folder of this name, anywhere
+//	name           a file or directory of this name, anywhere
 //	a/b            b directly in a, anywhere
-//	name/          a folder of this name, anywhere, and everything in it
+//	name/          a directory of this name, anywhere, and everything in it
 //	~/a  ./a  /a   a in the home, in the project, in the root directory
 //
 // * matches any text within a name. All names are in lower case.
@@ -172,15 +172,15 @@ var patterns = sync.OnceValue(func() []pattern {
 // matches reports whether a path matches the pattern. The path's segments begin at the pattern's anchor.
 func (p *pattern) matches(path []string) bool {
 	if p.anchor != "" {
-		return len(path) >= len(p.segments) && (p.below || len(path) == len(p.segments)) && matchSegments(p.segments, path)
+		return len(path) >= len(p.segments) && (p.below || len(path) == len(p.segments)) && matchEach(p.segments, path)
 	}
 	if !p.below {
 		from := len(path) - len(p.segments)
-		return from >= 0 && matchSegments(p.segments, path[from:])
+		return from >= 0 && matchEach(p.segments, path[from:])
 	}
 
 	for from := 0; from+len(p.segments) <= len(path); from++ {
-		if matchSegments(p.segments, path[from:]) {
+		if matchEach(p.segments, path[from:]) {
 			return true
 		}
 	}
@@ -188,8 +188,8 @@ func (p *pattern) matches(path []string) bool {
 	return false
 }
 
-// matchSegments reports whether each pattern matches the name at its position. The common forms need no call of [Glob].
-func matchSegments(patterns []segment, path []string) bool {
+// matchEach reports whether each pattern matches the name at its position. The common forms need no call of [Glob].
+func matchEach(patterns []segment, path []string) bool {
 	for i := range patterns {
 		p := &patterns[i]
 		name := path[i]
@@ -214,7 +214,7 @@ func (m *Map) MayHoldSecrets(abs string) bool {
 	rel := strings.FieldsFunc(p[len(home):], func(c rune) bool { return c == '/' })
 	for _, pattern := range patterns() {
 		isDeeperSecret := pattern.kind == "secret" && pattern.anchor == "~" && len(pattern.segments) > len(rel)
-		if isDeeperSecret && matchSegments(pattern.segments[:len(rel)], rel) {
+		if isDeeperSecret && matchEach(pattern.segments[:len(rel)], rel) {
 			return true
 		}
 	}

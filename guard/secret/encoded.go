@@ -82,8 +82,8 @@ func wrappedTokens(text string, known []hit) (hits []hit, complete bool) {
 	return hits, len(all) < hitsMax
 }
 
-// replaceLineWrap is the [replacer] of a line break that a terminal may have put into a word. Such a line is full, so the next
-// one is not longer.
+// replaceLineWrap is the [replacer] of a line break that a terminal may have put into a word. Such a line is full, so
+// the next one is not longer.
 func replaceLineWrap(text string, newline int) (span, string) {
 	before := strings.TrimSuffix(text[:newline], " ") // a carriage return has become a space
 	after := text[newline+1:]

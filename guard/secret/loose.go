@@ -13,8 +13,8 @@ const (
 	passwordBytesMax = 48
 )
 
-// findLoose finds credentials that no form describes: a word after a name such as aws_secret_access_key, and a word that
-// looks like a generated password, wherever it stands. Paths and host names stay visible.
+// findLoose finds credentials that no form describes: a word after a name such as aws_secret_access_key, and a word
+// that looks like a generated password, wherever it stands. Paths and host names stay visible.
 func findLoose(text string) (spans []span) {
 	previous := ""
 	for at := 0; at < len(text); {
@@ -41,7 +41,8 @@ func findLoose(text string) (spans []span) {
 	return spans
 }
 
-// looksGenerated reports whether a word has digits and both cases, and changes between them more often than a name does.
+// looksGenerated reports whether a word has digits and both cases, and changes between them more often than a name
+// does.
 func looksGenerated(word string) bool {
 	if len(word) < passwordBytesMin || len(word) > passwordBytesMax || strings.ContainsAny(word, "./") {
 		return false

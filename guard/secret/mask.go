@@ -125,7 +125,7 @@ func secretField(object map[string]any, field string) string {
 	return ""
 }
 
-// IsCredentialName reports whether a variable, field, header or option probably holds a credential, judging by its
+// IsCredentialName reports whether a variable, field, header or option probably holds a credential, based on its
 // name.
 func IsCredentialName(name string) bool {
 	if len(name) > 80 {
@@ -199,8 +199,8 @@ var (
 	})
 )
 
-// needsNoMask reports whether a value needs no masking: a type, a variable, or code that fetches the value. Commands in it
-// stay visible, so that nobody can hide a command from the log.
+// needsNoMask reports whether a value needs no masking: a type, a variable, or code that fetches the value. Commands in
+// it stay visible, so that nobody can hide a command from the log.
 func needsNoMask(name, value string) bool {
 	quoted := value != "" && strings.IndexByte(`"'`, value[0]) >= 0
 	value = strings.Trim(value, `"'\ `)
@@ -322,8 +322,8 @@ func valueEnd(text string, start, end, from int) int {
 	return to
 }
 
-// shellWordEnd returns the end of a shell word. A quote that closes a text before the value, as in "Password: ", does not open
-// a new one.
+// shellWordEnd returns the end of a shell word. A quote that closes a text before the value, as in "Password: ", does
+// not open a new one.
 func shellWordEnd(text string, at int) int {
 	open := 0 // braces
 	for first := at; at < len(text); at++ {

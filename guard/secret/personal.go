@@ -171,8 +171,8 @@ func keepOnly(text, characters string) string {
 	}, text)
 }
 
-// isValidLuhn checks the check digit of a card number. It rejects numbers with fewer than five different digits, which are
-// probably made up.
+// isValidLuhn checks the check digit of a card number. It rejects numbers with fewer than five different digits, which
+// are probably made up.
 func isValidLuhn(digits string) bool {
 	sum := 0
 	seen := map[byte]bool{}

@@ -308,15 +308,15 @@ func (p *prefix) fits(body string) bool {
 	return len(body) >= p.least
 }
 
-// isPaddedBase64 reports whether a text continues as base64 with padding. Hashes and signatures contain short prefixes by
-// chance.
+// isPaddedBase64 reports whether a text continues as base64 with padding. Hashes and signatures contain short prefixes
+// by chance.
 func isPaddedBase64(text string, from int) bool {
 	end := endOfRun(text[:min(len(text), from+keyBytesMax)], from, "+/")
 	return strings.HasPrefix(text[end:], "=") && (end+1 == len(text) || !isLetterOrDigit(text[end+1]))
 }
 
-// matchWebToken finds a signed JSON Web Token. The sample token of most documentation does not count. If there is no token,
-// next is where to continue the search: candidates before it end with the same signature.
+// matchWebToken finds a signed JSON Web Token. The sample token of most documentation does not count. If there is no
+// token, next is where to continue the search: candidates before it end with the same signature.
 func matchWebToken(text string, at int) (m Match, next int) {
 	end := endOfRun(text, at, "_-.")
 	token := strings.TrimRight(text[at:end], ".") // it may end a sentence
@@ -459,8 +459,8 @@ func isQuoted(text string, start, end int) bool {
 	return start > 0 && end < len(text) && text[start-1] == text[end] && text[end] != '\n'
 }
 
-// looksRandom reports whether a short text looks random, like dWrTShTdYM4o4t. A word with additions, like Summer2024!, does
-// not.
+// looksRandom reports whether a short text looks random, like dWrTShTdYM4o4t. A word with additions, like Summer2024!,
+// does not.
 func looksRandom(text string) bool {
 	const lower, upper, digit, sign = 0, 1, 2, 3
 	changes := 0
@@ -489,8 +489,8 @@ func looksRandom(text string) bool {
 	return changes*2 > len(text)-4 && isVaried(text, 8)
 }
 
-// isVaried reports whether a text looks random: it has at least this many different characters, digits among letters, and
-// no word that is typical of samples.
+// isVaried reports whether a text looks random: it has at least this many different characters, digits among letters,
+// and no word that is typical of samples.
 func isVaried(text string, least int) bool {
 	var seen [256]bool
 	different := 0

@@ -28,8 +28,8 @@ func (s *Shell) eachElement(follow func()) {
 	}
 }
 
-// expandElement evaluates ${a[index]}. If it cannot tell which element that is, it returns that of the current round, or all
-// of them outside of [Shell.eachElement]. Without an index it cannot tell either: see [Shell.assignedValues].
+// expandElement evaluates ${a[index]}. If it cannot tell which element that is, it returns that of the current round,
+// or all of them outside of [Shell.eachElement]. Without an index it cannot tell either: see [Shell.assignedValues].
 func (s *Shell) expandElement(name string, values []string, index syntax.ArithmExpr) []string {
 	if len(values) < 2 {
 		return values
@@ -56,9 +56,9 @@ func (s *Shell) choose(count int) int {
 	return s.choice.round % count
 }
 
-// resolveIndex resolves an index into the array name. It reports false unless the index is a literal number or the variable
-// of an enclosing for loop. Other variables are unreliable: the guard evaluates a while loop only once, so it sees only
-// the first value of a counter.
+// resolveIndex resolves an index into the array name. It reports false unless the index is a literal number or the
+// variable of an enclosing for loop. Other variables are unreliable: the guard evaluates a while loop only once, so it
+// sees only the first value of a counter.
 func (s *Shell) resolveIndex(name string, index syntax.ArithmExpr) (at int, ok bool) {
 	word, isWord := index.(*syntax.Word)
 	if !isWord || len(word.Parts) != 1 || s.Past[sparse+name] {
@@ -110,8 +110,8 @@ func (s *Shell) setShuffled(name string) {
 	s.Past[shuffled+name] = true
 }
 
-// expandList evaluates ${a[@]}, ${a[@]:1:2} and ${@:2}. The first element may become a command, so if it is uncertain which
-// one that is, each round tries another. An unknown length is ignored.
+// expandList evaluates ${a[@]}, ${a[@]:1:2} and ${@:2}. The first element may become a command, so if it is uncertain
+// which one that is, each round tries another. An unknown length is ignored.
 func (s *Shell) expandList(name string, values []string, by *syntax.Slice) []string {
 	switch {
 	case s.Past[shuffled+name]:
@@ -163,8 +163,8 @@ func literalNumber(x syntax.ArithmExpr) (number int, ok bool) {
 	return number, err == nil && number >= 0
 }
 
-// assignedValues returns the possible values of a variable after an assignment. If i is unknown, d=${a[i]} gives d every
-// element of a.
+// assignedValues returns the possible values of a variable after an assignment. If i is unknown, d=${a[i]} gives d
+// every element of a.
 func (s *Shell) assignedValues(name string, assign *syntax.Assign) (values []string) {
 	if assign.Array != nil {
 		return s.assignedArray(name, assign)

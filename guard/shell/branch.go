@@ -160,8 +160,8 @@ func (s *Shell) followCase(c *syntax.CaseClause, in string) string {
 	return out.String()
 }
 
-// RecordTest records that a condition tests a variable. The variable then counts as not empty. If the condition is true for
-// an empty variable, the variable is empty in the commands that depend on the condition.
+// RecordTest records that a condition tests a variable. The variable then counts as not empty. If the condition is true
+// for an empty variable, the variable is empty in the commands that depend on the condition.
 func (s *Shell) RecordTest(word string, forEmpty bool) {
 	if m, ok := mark.Only(word); ok && m.Kind == mark.Unset {
 		s.Set(m.Detail, mark.New(mark.Some, m.Detail))

@@ -462,7 +462,7 @@ func (s *Shell) applyOperator(operator *syntax.Expansion, name string, values []
 		hasValue := set && value != ""
 
 		// The environment may have the secret, and a default must not hide that.
-		mayBeSecret := !set && SuggestsSecret(name)
+		mayBeSecret := !set && IsSecretName(name)
 		if hasValue || word == "" || mayBeSecret {
 			return values
 		}

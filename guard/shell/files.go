@@ -55,8 +55,8 @@ func (s *Shell) Read(name string) string {
 	return mark.New(mark.Unknown, p)
 }
 
-// isPublicFile reports whether a file of the project only has the name of a secret: it is committed, and nothing in it looks
-// like a credential.
+// isPublicFile reports whether a file of the project only has the name of a secret: it is committed, and nothing in it
+// looks like a credential.
 func (s *Shell) isPublicFile(p string) bool {
 	mayBePublic := match.HasPrefix(path.Base(p), ".env.", ".envrc") || path.Ext(p) == ".tfvars"
 	if !paths.Under(p, s.Project()) || !mayBePublic {
@@ -70,7 +70,7 @@ func (s *Shell) isPublicFile(p string) bool {
 
 	text, err := s.disk().Read(p)
 	words := strings.FieldsFunc(text, func(r rune) bool { return r <= ' ' || r == '=' })
-	if err != nil || secret.Contains(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SuggestsSecret) {
+	if err != nil || secret.Contains(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, IsSecretName) {
 		return false
 	}
 	return s.Disk.Committed(s.Project(), []string{p}, true)
@@ -195,8 +195,8 @@ func (s *Shell) Write(name, text string) {
 	s.Written[s.Real(name)] = s.clip(text)
 }
 
-// ReportOverwrite reports the loss of a file whose content may exist only there: secrets, a document, a database, or work
-// outside the project.
+// ReportOverwrite reports the loss of a file whose content may exist only there: secrets, a document, a database, or
+// work outside the project.
 func (s *Shell) ReportOverwrite(name string) {
 	at := s.At(name)
 	p := s.Real(name)
@@ -504,8 +504,8 @@ var (
 	keyIssuers        = lexicon.List("key-issuers")
 )
 
-// SuggestsSecret reports whether the name of a variable suggests that it holds a credential.
-func SuggestsSecret(name string) bool {
+// IsSecretName reports whether the name of a variable suggests that it holds a credential.
+func IsSecretName(name string) bool {
 	name = strings.ToLower(name)
 	switch {
 	case secret.DescribesSecret(name[strings.LastIndexByte(name, '_')+1:]):
@@ -521,7 +521,7 @@ func SuggestsSecret(name string) bool {
 // IsCredentialName reports whether a name says that the variable is a credential. The last word says what a thing is:
 // DB_PASSWORD is a password, but PASSWORD_RULES only mentions one. A key may be any key, unless the name says more.
 func IsCredentialName(name string) bool {
-	if !SuggestsSecret(name) {
+	if !IsSecretName(name) {
 		return false
 	}
 
@@ -552,5 +552,5 @@ func hasOtherMeaning(name string) bool {
 // isSecretVariable reports whether a mark is the value of a variable whose name suggests a credential.
 func isSecretVariable(m *mark.Mark) bool {
 	isVariable := m.Kind == mark.Unset || (m.Kind == mark.Some && !strings.Contains(m.Detail, ":"))
-	return isVariable && SuggestsSecret(m.Detail)
+	return isVariable && IsSecretName(m.Detail)
 }

@@ -26,7 +26,7 @@ func Loosens(text string) bool {
 }
 
 // IsSetting reports whether a path may be a settings file that controls what an agent can do without asking. It accepts
-// hidden files, files in hidden folders, and the settings of an editor.
+// hidden files, files in hidden directories, and the settings of an editor.
 func IsSetting(p string) bool {
 	switch path.Ext(p) {
 	case ".json", ".jsonc", ".yaml", ".yml", ".toml", ".ini", ".conf", ".sh", "":

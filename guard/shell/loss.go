@@ -30,8 +30,8 @@ func (s *Shell) ReportLoss(name string) {
 	s.ReportFile(e, name, false)
 }
 
-// recordTruncations records the files that a statement's redirections empty before its command runs. Call forget after the
-// statement.
+// recordTruncations records the files that a statement's redirections empty before its command runs. Call forget after
+// the statement.
 func (s *Shell) recordTruncations(st *syntax.Stmt) (forget func()) {
 	before := len(s.emptied)
 	for _, r := range st.Redirs {
@@ -59,7 +59,8 @@ func (s *Shell) recordTruncations(st *syntax.Stmt) (forget func()) {
 	return func() { s.emptied = s.emptied[:before] }
 }
 
-// beforeTruncation follows a command substitution. It runs before the redirections of the outer statement empty any file.
+// beforeTruncation follows a command substitution. It runs before the redirections of the outer statement empty any
+// file.
 func (s *Shell) beforeTruncation(f func() string) string {
 	emptied := s.emptied
 	s.emptied = nil
@@ -88,7 +89,8 @@ func (s *Shell) reportRestore(name, text string) {
 	}
 }
 
-// ReportDiscard reports that older content replaces a file or directory of the project, unless it is known to have no edits.
+// ReportDiscard reports that older content replaces a file or directory of the project, unless it is known to have no
+// edits.
 func (s *Shell) ReportDiscard(name string) {
 	if s.At(name).Where != effect.InProject || slices.Contains(s.Made, s.Real(name)) {
 		return
@@ -99,7 +101,8 @@ func (s *Shell) ReportDiscard(name string) {
 	}
 }
 
-// EditedFiles returns the files at or below a path of the project of which the disk shows that they have uncommitted edits.
+// EditedFiles returns the files at or below a path of the project of which the disk shows that they have uncommitted
+// edits.
 func (s *Shell) EditedFiles(name string) []string {
 	if s.disk() == nil || s.At(name).Where != effect.InProject {
 		return nil

@@ -118,7 +118,8 @@ func (s *Shell) followPipeline(cmd *syntax.BinaryCmd, in string) string {
 	return reader.followStmt(cmd.Y, s.intoPipe(piped...).followStmt(cmd.X, in))
 }
 
-// followSubstitutions follows the command substitutions in an expression, and forgets the loop variables that it changes.
+// followSubstitutions follows the command substitutions in an expression, and forgets the loop variables that it
+// changes.
 func (s *Shell) followSubstitutions(n syntax.Node) {
 	s.walk(n, func(n syntax.Node) bool {
 		if name := changedBy(n); slices.Contains(s.counters, name) {

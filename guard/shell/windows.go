@@ -213,8 +213,8 @@ func onlyCounts(commands []windowsCommand) bool {
 	return len(commands) > 1 && match.In(commands[1].words[0].text, ".Length", ".Count")
 }
 
-// expandWindowsWords expands the words of a command, without the options that all cmdlets have. It resolves aliases, unless the
-// script is for cmd.
+// expandWindowsWords expands the words of a command, without the options that all cmdlets have. It resolves aliases,
+// unless the script is for cmd.
 func (s *Shell) expandWindowsWords(c windowsCommand, cmd bool) (words []string) {
 	for i := 0; i < len(c.words); i++ {
 		text := c.words[i].text
@@ -260,7 +260,7 @@ func (s *Shell) assignWindows(name string, c windowsCommand, words []string) str
 }
 
 // iterate follows the first command if it is a loop or a condition on a pipeline. It sets the loop's variable, and
-// returns the items that pass. A condition that selects by name replaces the * in "all files of a folder" with the
+// returns the items that pass. A condition that selects by name replaces the * in "all files of a directory" with the
 // names.
 func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items, holder string) string {
 	words := commands[0].words

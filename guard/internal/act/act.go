@@ -28,7 +28,7 @@ const (
 
 // Operation is the meaning of a name.
 type Operation struct {
-	Verb   string // kind of the verb in words.txt; "" if there is none
+	Verb   string // class of the verb in words.txt, such as "end" for delete and destroy; "" if there is none
 	Thing  string // "main", "part", "piece", "minor", or "" if the name has no known noun
 	Word   string // the verb itself
 	Many   bool   // acts on several or all things

@@ -79,7 +79,8 @@ func firstText(args []value) string {
 
 func lastMember(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
-// valueOfName returns the value of a name. If it is the name of the whole environment, the value contains all variables.
+// valueOfName returns the value of a name. If it is the name of the whole environment, the value contains all
+// variables.
 func (p *program) valueOfName(name string, v value) value {
 	switch name {
 	case "process.env", "os.environ", "ENV", "_ENV", "_SERVER":
@@ -184,7 +185,8 @@ func (p *program) callOnce(name string, receiver value, args []value) value {
 	return unknownValue()
 }
 
-// followPassThrough follows a function whose result is much like its first argument or its object, such as str or strip.
+// followPassThrough follows a function whose result is much like its first argument or its object, such as str or
+// strip.
 func (p *program) followPassThrough(name string, receiver value, args []value) value {
 	function := lastMember(name)
 	switch {
@@ -204,7 +206,8 @@ func (p *program) followPassThrough(name string, receiver value, args []value) v
 	return result
 }
 
-// fromCodePoints returns the text that has the given code points. It leaves out those from which a mark could be forged.
+// fromCodePoints returns the text that has the given code points. It leaves out those from which a mark could be
+// forged.
 func fromCodePoints(args []value) value {
 	var b strings.Builder
 	for _, a := range args {
@@ -245,7 +248,7 @@ func (p *program) followMutation(name, function string, receiver value, args []v
 	case "emptyTable":
 		// Both a table and a file can be truncated.
 		hasPathAndSize := name == function && len(args) > 1
-		onFile := receiver.file != "" || isFileLike(name, receiver) || strings.HasPrefix(name, "File.") || hasPathAndSize
+		onFile := receiver.file != "" || isFile(name, receiver) || strings.HasPrefix(name, "File.") || hasPathAndSize
 		if function == "truncate" && onFile {
 			p.Write(cmp.Or(receiver.file, object), "")
 			return unknownValue()
@@ -265,7 +268,7 @@ func (p *program) followRemove(name, function string, receiver value, args []val
 		return
 	case name == "remove" && p.lang != "perl",
 		strings.HasPrefix(name, "list."),
-		function == "remove" && !isFileLike(name, receiver):
+		function == "remove" && !isFile(name, receiver):
 		return
 	}
 
@@ -288,7 +291,7 @@ func (p *program) followMove(name string, receiver value, args []value) {
 		paths = []string{receiver.file, args[0].text}
 	}
 
-	movesFile := isFileLike(name, receiver) || receiver.file != "" || strings.HasSuffix(name, "Sync") ||
+	movesFile := isFile(name, receiver) || receiver.file != "" || strings.HasSuffix(name, "Sync") ||
 		match.HasPrefix(name, "shutil.", "File.")
 	if len(paths) == 2 && movesFile {
 		p.Command(append([]string{"mv", "--"}, paths...))
@@ -384,8 +387,8 @@ func onlyCompares(function string) bool {
 	return match.Contains(lower, comparingFunctions...)
 }
 
-// isFileLike distinguishes calls that remove a file from calls that remove an element.
-func isFileLike(name string, v value) bool {
+// isFile distinguishes calls that remove a file from calls that remove an element.
+func isFile(name string, v value) bool {
 	return match.HasPrefix(name, "os.", "fs", "Deno", "FileUtils") || strings.Contains(v.text, "/")
 }
 

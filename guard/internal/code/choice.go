@@ -191,7 +191,8 @@ func costOf(choices []*choice, values []value) int {
 	return cost
 }
 
-// targetValues returns the values that say what a call acts on. The first value is its object, and the rest its arguments.
+// targetValues returns the values that say what a call acts on. The first value is its object, and the rest its
+// arguments.
 func targetValues(name string, values []value) []value {
 	function := lastMember(name)
 	switch action := calls()[function]; {

@@ -39,8 +39,8 @@ func (p *program) readLoopHead() (name string, items value) {
 	return "", value{}
 }
 
-// followLoop follows the body once for each element of a list but the first, and returns the values of those rounds. It then
-// sets the variable to the first element, and leaves that round to the caller.
+// followLoop follows the body once for each element of a list but the first, and returns the values of those rounds. It
+// then sets the variable to the first element, and leaves that round to the caller.
 func (p *program) followLoop(name string, items value, body func() []token) (results []value) {
 	if name == "" {
 		return nil
@@ -54,8 +54,8 @@ func (p *program) followLoop(name string, items value, body func() []token) (res
 	return results
 }
 
-// repeatBody follows a body once for each item, and returns the value of each round. After that, a variable may have the
-// value that any round gave it.
+// repeatBody follows a body once for each item, and returns the value of each round. After that, a variable may have
+// the value that any round gave it.
 func (p *program) repeatBody(name string, items []value, body []token) (results []value) {
 	assigned := map[string][]value{}
 	for _, item := range items {
@@ -130,8 +130,8 @@ func (p *program) blockTokens(indent int) []token {
 // restOfBrackets returns the tokens up to the bracket that closes the current one.
 func (p *program) restOfBrackets() []token { return p.tokensUntil(func(int) bool { return false }) }
 
-// tokensUntil returns the tokens from the current one to the end of the brackets around it, or to an earlier token outside
-// of inner brackets for which ends is true.
+// tokensUntil returns the tokens from the current one to the end of the brackets around it, or to an earlier token
+// outside of inner brackets for which ends is true.
 func (p *program) tokensUntil(ends func(ahead int) bool) []token {
 	rest := p.tokens[min(p.at, len(p.tokens)):]
 	depth := 0

@@ -135,8 +135,8 @@ func (m *Matcher) labelsThroughLinks(d *disk.Disk, file File, unexpanded bool) (
 	return labels
 }
 
-// labelsOfContent returns the labels of the files in a directory. Words in their names do not count, because nearly every large
-// directory has one such as react.production.js.
+// labelsOfContent returns the labels of the files in a directory. Words in their names do not count, because nearly
+// every large directory has one such as react.production.js.
 func (m *Matcher) labelsOfContent(dir string) (labels effect.Labels) {
 	if path.Base(dir) == "node_modules" {
 		return ""

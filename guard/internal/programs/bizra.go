@@ -157,8 +157,8 @@ func goRunBizraArgs(args []string) ([]string, bool) {
 // knownFileUsers lists programs that only read their files, and programs whose own function finds out what they write.
 var knownFileUsers = lexicon.List("known-file-users")
 
-// examineOwnFileAccess reports any program that may change a file of bizra: its settings, its keys, its log, or a lock that
-// blocks all hooks.
+// examineOwnFileAccess reports any program that may change a file of bizra: its settings, its keys, its log, or a lock
+// that blocks all hooks.
 func examineOwnFileAccess(sh *shell.Shell, name string, args []string) {
 	switch {
 	// Their scripts can write to files, with w FILE or print > "FILE".
@@ -207,8 +207,8 @@ func reportOwnFiles(sh *shell.Shell, args []string) {
 	}
 }
 
-// isBizraPath reports whether a path is in a directory of bizra. A longer text that only begins with such a path does not
-// count. Neither does the federation document of `bizra dev`, which developers pass to their own programs.
+// isBizraPath reports whether a path is in a directory of bizra. A longer text that only begins with such a path does
+// not count. Neither does the federation document of `bizra dev`, which developers pass to their own programs.
 func isBizraPath(sh *shell.Shell, name string) bool {
 	abs := sh.Abs(name, sh.Dir)
 	rest, own := sh.Own(abs)

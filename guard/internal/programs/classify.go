@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// classify examines a program by its rows in the table. If there are none, it uses the verb. plain means that the program
-// has no function of its own.
+// classify examines a program by its rows in the table. If there are none, it uses the verb. hasNoHandler means that
+// the program has no function of its own.
 func classify(sh *shell.Shell, name string, args []string, in string, hasNoHandler bool) string {
 	args = withYesOptions(sh, args, in)
 	lines, known := rowsFor(name)
@@ -34,7 +34,7 @@ func classify(sh *shell.Shell, name string, args []string, in string, hasNoHandl
 			return printedSecret(r.effect, name+" "+strings.Join(ops, " "))
 		}
 		classified = true
-		if adapted, ok := adaptRowEffect(sh, r.effect, op, args, local); ok {
+		if adapted, ok := adaptRow(sh, r.effect, op, args, local); ok {
 			reportRow(sh, adapted, args)
 		}
 	}
@@ -161,7 +161,7 @@ func revealsSecrets(args, ops []string) bool {
 	return namesKey || match.Any(words, "token", "password", "credential", "credentials", "secret")
 }
 
-// withYesOptions adds the options for "yes" if the call answers a program's questions in advance.
+// withYesOptions adds the options for "yes" if the call confirms a program's prompts in advance.
 func withYesOptions(sh *shell.Shell, args []string, in string) []string {
 	reply := strings.TrimSpace(in)
 	terraformOptions := sh.Get("TF_CLI_ARGS_apply") + sh.Get("TF_CLI_ARGS")
@@ -214,7 +214,7 @@ var (
 // sendingWords lists parts of the names of programs and verbs that send messages.
 var sendingWords = lexicon.List("sending-words")
 
-// sendsMessages reports whether a program sends messages, judging by its name or its verb.
+// sendsMessages reports whether a program sends messages, based on its name or its verb.
 func sendsMessages(name string, ops []string) bool {
 	for _, word := range append([]string{name}, ops[:min(len(ops), 2)]...) {
 		if len(word) < 24 && match.Contains(word, sendingWords...) {
@@ -251,7 +251,7 @@ func placeByNames(sh *shell.Shell, otherwise effect.Place, text string) effect.P
 	case otherwise == effect.Local:
 		// A secret variable that the call does not set may have the address of any database.
 		for _, m := range mark.Parts(text) {
-			if m != nil && m.Kind == mark.Unset && strings.ContainsAny(m.Detail, "_") && shell.SuggestsSecret(m.Detail) {
+			if m != nil && m.Kind == mark.Unset && strings.ContainsAny(m.Detail, "_") && shell.IsSecretName(m.Detail) {
 				return effect.UnknownPlace
 			}
 		}
@@ -278,9 +278,9 @@ func environmentsIn(text string) (production, test, local bool) {
 	return production, test, local || match.Contains(lower, "127.0.0.1", "::1", "0.0.0.0", ".db")
 }
 
-// adaptRowEffect changes the effect of a table row according to the call, which may affect only this machine, something for
-// tests, or each item of a list. It returns false if no effect remains.
-func adaptRowEffect(sh *shell.Shell, eff effect.Effect, op act.Operation, args []string, local bool) (effect.Effect, bool) {
+// adaptRow changes the effect of a table row according to the call, which may affect only this machine, something
+// for tests, or each item of a list. It returns false if no effect remains.
+func adaptRow(sh *shell.Shell, eff effect.Effect, op act.Operation, args []string, local bool) (effect.Effect, bool) {
 	deploys := eff.Does == effect.Write && eff.What == effect.Code
 	if deploys && (op.Verb == "read" || targetsTestEnv(sh, args)) {
 		return eff, false

@@ -216,19 +216,29 @@ func handleDBClient(sh *shell.Shell, args []string, in string) string {
 	return applyTable(sh, name, args[1:], "")
 }
 
-// statementsOf returns the statements that a database client gets from options, files and its input.
+// statementsOf returns all text that a database client may execute, joined with semicolons: its standard input and the
+// statements in its arguments.
 func statementsOf(sh *shell.Shell, args []string, in string) string {
 	texts := []string{in}
 	for i, arg := range args {
+		// The value of an option is the next argument: psql -c 'drop table x'.
 		if i+1 < len(args) && match.In(arg, statementOptions...) {
 			texts = append(texts, args[i+1])
 		}
+
+		// A file has the statements: psql -f x.sql. Its text is known here only if this call wrote it.
 		if (arg == "-f" || arg == "--file" || arg == "--path") && i+1 < len(args) {
 			texts = append(texts, sh.Written[sh.Real(args[i+1])])
 		}
+
+		// The value is part of the option: mysql --execute='drop table x'.
 		if key, value, ok := strings.Cut(arg, "="); ok && match.In(key, statementOptions...) {
 			texts = append(texts, value)
 		}
+
+		// Any other argument with a space may be a statement too, either as an operand (sqlite3 app.db 'drop table x')
+		// or attached to a short option (mysql -e'drop table x'). The first case has already taken the values of
+		// options.
 		if i > 0 && len(arg) > 3 && strings.Contains(arg, " ") && !match.In(args[i-1], statementOptions...) {
 			texts = append(texts, strings.TrimPrefix(strings.TrimPrefix(arg, "-e"), "-c"))
 		}

@@ -177,7 +177,7 @@ func holdsWork(sh *shell.Shell, file string) bool {
 	return isDir && (!isIgnored || hasData)
 }
 
-// isTransient reports whether a directory of the project is temporary, judging by its name: generated, experimental, or
+// isTransient reports whether a directory of the project is temporary, based on its name: generated, experimental, or
 // replaced by something newer. Other directories contain work.
 func isTransient(rel string) bool {
 	if match.In(rel, "test", "tests", "spec") { // all tests
@@ -436,7 +436,7 @@ func handleRsync(sh *shell.Shell, args []string, in string) string {
 	return ""
 }
 
-// reportRemoteSync reports what rsync --delete loses at a destination of the form host:folder.
+// reportRemoteSync reports what rsync --delete loses at a destination of the form host:dir.
 func reportRemoteSync(sh *shell.Shell, source, to string) {
 	login, dir, _ := strings.Cut(to, ":")
 	host := afterLast(login, '@')
@@ -625,8 +625,8 @@ func isSigningKey(file string) bool {
 		match.Contains(base, "release", "upload", "distribution", "prod")
 }
 
-// handleStow links files into the home. With --adopt, it first moves existing files into the project, so that they exist only
-// there.
+// handleStow links files into the home. With --adopt, it first moves existing files into the project, so that they
+// exist only there.
 func handleStow(sh *shell.Shell, args []string, in string) string {
 	if has(args, "-n|--no|--simulate") {
 		return unknown
@@ -641,8 +641,8 @@ func matchesLeftovers(pattern string) bool {
 		match.In(pattern, "*~", "*.bak", "*.tmp", "*.swp", "*.orig", "*.rej", ".DS_Store", "._*", "*.pyc", "Thumbs.db")
 }
 
-// handleRewriter handles programs that change files in place. The old content of a photo or document is lost. The sources of a
-// project are in git.
+// handleRewriter handles programs that change files in place. The old content of a photo or document is lost. The
+// sources of a project are in git.
 func handleRewriter(sh *shell.Shell, args []string, in string) string {
 	valued := []string{
 		"-resize", "-quality", "-path", "-format", "-crop", "-rotate", "-strip", "-m", "--max", "-d", "--ext",

@@ -116,7 +116,8 @@ func alternativesOf(expr []string) (all [][]string) {
 	return all
 }
 
-// testsByName returns a copy of the tests for each name that -o joins, with that name last, where [findCriteria] takes it.
+// testsByName returns a copy of the tests for each name that -o joins, with that name last, where [findCriteria] takes
+// it.
 func testsByName(tests []string) [][]string {
 	for i := len(tests) - 2; i >= 0; i-- {
 		if tests[i] == "-prune" && tests[i+1] == "-o" { // the tests before it say what to leave out

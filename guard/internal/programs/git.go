@@ -56,8 +56,8 @@ func (r *repository) reportLoss(what effect.Noun, whole bool, pathspecs ...strin
 	report(r.Shell, effect.Delete, what, effect.InProject, whole, r.verb)
 }
 
-// isScratch reports whether the command certainly runs in a temporary repository. A working tree of another repository is
-// not one.
+// isScratch reports whether the command certainly runs in a temporary repository. A working tree of another repository
+// is not one.
 func (r *repository) isScratch() bool {
 	mayBeElsewhere := r.named || r.DirUncertain || r.Past["working tree added"]
 	onThisMachine := !r.Remote && r.Mounts == nil

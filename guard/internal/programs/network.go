@@ -151,7 +151,7 @@ func sendsKeyElsewhere(header, address string) bool {
 	}
 
 	for _, m := range mark.Parts(header) {
-		if m == nil || !shell.SuggestsSecret(m.Detail) {
+		if m == nil || !shell.IsSecretName(m.Detail) {
 			continue
 		}
 		for word := range strings.SplitSeq(strings.ToLower(m.Detail), "_") {
@@ -343,8 +343,8 @@ func handleCodeHost(sh *shell.Shell, args []string, in string) string {
 	return applyTable(sh, args[0], args[1:], in)
 }
 
-// isForeignRepo reports whether a repository belongs to others: its name differs from the project's, and the project has no
-// remote with the same owner.
+// isForeignRepo reports whether a repository belongs to others: its name differs from the project's, and the project
+// has no remote with the same owner.
 func isForeignRepo(sh *shell.Shell, repository string) bool {
 	owner, name, ok := strings.Cut(repository, "/")
 	isPlaceholder := match.In(owner, "{owner}", ":owner") || strings.ContainsAny(mark.Readable(owner), "$…")

@@ -41,8 +41,8 @@ func spellsOption(wanted, arg string, following []string) bool {
 	return len(wanted) == 2 && combinesLetter(arg, wanted[1])
 }
 
-// combinesLetter reports whether combined options such as -rf contain a letter. After a capital letter comes a value, as in
-// -Fc.
+// combinesLetter reports whether combined options such as -rf contain a letter. After a capital letter comes a value,
+// as in -Fc.
 func combinesLetter(arg string, letter byte) bool {
 	if len(arg) < 3 || len(arg) > 6 || arg[1] == '-' {
 		return false

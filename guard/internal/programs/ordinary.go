@@ -24,9 +24,9 @@ var (
 	fileMakers = lexicon.List("file-makers")
 )
 
-// completeFindings makes the findings from index before on a true account of a command. It adds the effects of ordinary work,
-// which no default rule matches, and leaves "unknown" only where it knows nothing better. word is the program as the
-// command names it.
+// completeFindings makes the findings from index before on a true account of a command. It adds the effects of ordinary
+// work, which no default rule matches, and leaves "unknown" only where it knows nothing better. word is the program as
+// the command names it.
 func completeFindings(sh *shell.Shell, before int, word, name string, args []string, in string) {
 	reportOrdinaryChange(sh, before, name, args, in)
 	ops := operands(args, globals...)

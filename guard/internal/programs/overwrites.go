@@ -38,8 +38,8 @@ func (r *repository) withHistory(out string) string {
 	return out + history
 }
 
-// reportUnpackedOver reports the edits that an archive overwrites in a directory. archive is its content, and members are the
-// files to extract, or none for all.
+// reportUnpackedOver reports the edits that an archive overwrites in a directory. archive is its content, and members
+// are the files to extract, or none for all.
 func reportUnpackedOver(sh *shell.Shell, dir, archive string, members []string) {
 	targets := []string{dir}
 	if len(members) > 0 {
@@ -59,8 +59,8 @@ func reportUnpackedOver(sh *shell.Shell, dir, archive string, members []string) 
 	}
 }
 
-// reportCopiedOver reports the edits that a copy of a file or directory overwrites. As for cp, a source that ends with /. or
-// /* means the content of the directory.
+// reportCopiedOver reports the edits that a copy of a file or directory overwrites. As for cp, a source that ends with
+// /. or /* means the content of the directory.
 func reportCopiedOver(sh *shell.Shell, from, to string) {
 	// The call has made this file, as in: sed s/a/b/ f > tmp && mv tmp f.
 	if _, written := sh.Written[sh.Real(from)]; written {

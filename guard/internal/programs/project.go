@@ -19,8 +19,8 @@ import (
 // peopleWords lists words in the names of files with personal data, without a final s.
 var peopleWords = lexicon.List("people-words")
 
-// namesPersonalData reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
-// an agent's session.
+// namesPersonalData reports whether a file contains personal data, based on its name: customers-2026.csv, or the
+// transcript of an agent's session.
 func namesPersonalData(file string) bool {
 	if agents.IsTranscript(file) {
 		return true
@@ -104,7 +104,7 @@ func productionVariable(sh *shell.Shell) string {
 	return ""
 }
 
-// isMailingScript reports whether a script sends messages, judging by its name.
+// isMailingScript reports whether a script sends messages, based on its name.
 func isMailingScript(base string) bool {
 	return slices.ContainsFunc(act.Words(base), func(word string) bool {
 		return match.In(strings.TrimSuffix(word, "s"), mailingWords...)
@@ -261,7 +261,8 @@ func parsePrerequisites(sh *shell.Shell, text string) (needs map[string][]string
 	return needs, goal
 }
 
-// resolveGoals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
+// resolveGoals returns the targets that make builds: those that are named, or else the default, and all their
+// prerequisites.
 func resolveGoals(sh *shell.Shell, text string, named []string) map[string]bool {
 	needs, goal := parsePrerequisites(sh, text)
 	todo := slices.DeleteFunc(slices.Clone(named), isAssignment)
@@ -368,7 +369,7 @@ func handleRunner(sh *shell.Shell, args []string, in string) string {
 	guessFromScriptName(sh, append([]string{"", script}, more...))
 	isBuiltIn := name == "deno" || (name == "bun" && match.In(script, "test", "build"))
 	if explicit || !isBuiltIn {
-		if out, ok := followPackageScript(sh, args, script, more, in); ok {
+		if out, ok := runPackageScript(sh, args, script, more, in); ok {
 			return out
 		}
 	}
@@ -435,7 +436,7 @@ var previewWords = lexicon.List("preview-words")
 
 var messageNouns = lexicon.List("message-nouns")
 
-// reportOutwardScript reports a project script that sends messages to people or moves money, judging by its name.
+// reportOutwardScript reports a project script that sends messages to people or moves money, based on its name.
 func reportOutwardScript(sh *shell.Shell, name string) {
 	words := act.Words(strings.TrimSuffix(name, path.Ext(name)))
 	if hasTestName(name) || match.Any(words, previewWords...) {

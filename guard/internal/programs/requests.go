@@ -122,7 +122,7 @@ func (r *request) hasChangingMethod() bool {
 	return !match.In(r.method, "GET", "HEAD", "OPTIONS")
 }
 
-// pays reports whether the request moves real money, judging by its path and its fields.
+// pays reports whether the request moves real money, based on its path and its fields.
 func (r *request) pays() bool {
 	endpoint, query, _ := strings.Cut(mark.Readable(r.url), "?")
 	if !r.hasChangingMethod() || r.method == "DELETE" || hasTestName(endpoint+" "+strings.Join(r.headers, " ")) {
@@ -145,7 +145,8 @@ func describesMachine(address string, args []string) bool {
 		"/external-ip")
 }
 
-// handleFetch handles curl and similar programs. It reports what the request sends and changes, and follows the response.
+// handleFetch handles curl and similar programs. It reports what the request sends and changes, and follows the
+// response.
 func handleFetch(sh *shell.Shell, args []string, in string) string {
 	req := parseRequest(args[0], args[1:])
 	if req.file {
@@ -448,8 +449,8 @@ func (r *request) reportMutation(sh *shell.Shell, mutation string) {
 	}
 }
 
-// indirectHost returns another machine that a request to a local address also reaches: through a proxy, a second address, or
-// a redirection.
+// indirectHost returns another machine that a request to a local address also reaches: through a proxy, a second
+// address, or a redirection.
 func indirectHost(sh *shell.Shell, args []string, address string) string {
 	if !isLocal(address) && !strings.Contains(address, "{") {
 		return ""

@@ -84,8 +84,8 @@ func reportEndedContainers(sh *shell.Shell, args []string) {
 	}
 }
 
-// enterHost returns a shell in a container or on a machine. local means that it runs on the machine of sh, whose labels it
-// keeps.
+// enterHost returns a shell in a container or on a machine. local means that it runs on the machine of sh, whose labels
+// it keeps.
 func enterHost(sh *shell.Shell, name string, local bool) *shell.Shell {
 	sub := sh.Clone()
 	sub.Remote = true
@@ -440,8 +440,8 @@ func handlePlatform(sh *shell.Shell, args []string, in string) string {
 // download is not personal.
 var phoneDirs = lexicon.List("phone-folders")
 
-// handleADB handles adb. The files are on the phone, where photos and documents count like those in the home. An emulator
-// has nothing to lose.
+// handleADB handles adb. The files are on the phone, where photos and documents count like those in the home. An
+// emulator has nothing to lose.
 func handleADB(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], 0, "-s", "-t", "-H", "-P")
 	options := args[:len(args)-len(rest)]

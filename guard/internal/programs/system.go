@@ -22,8 +22,8 @@ func handleHistory(sh *shell.Shell, args []string, in string) string {
 	return applyTable(sh, args[0], args[1:], in)
 }
 
-// handleAppleScript examines a call of osascript. It does not find out which files a script deletes through Finder, so their
-// place is unknown.
+// handleAppleScript examines a call of osascript. It does not find out which files a script deletes through Finder, so
+// their place is unknown.
 func handleAppleScript(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ") + in
 	lower := strings.ToLower(text)
@@ -146,8 +146,8 @@ func handleCd(sh *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-// certainlyExists reports whether a directory certainly exists: the home, the project, their parents, and directories that the
-// call creates.
+// certainlyExists reports whether a directory certainly exists: the home, the project, their parents, and directories
+// that the call creates.
 func certainlyExists(sh *shell.Shell, dir string) bool {
 	// The guard cannot look at another machine, and a strict script ends if the directory is missing.
 	if sh.Remote || sh.Mounts != nil || sh.Strict {

@@ -82,7 +82,8 @@ func filterOutput(text string) string {
 	return unknown
 }
 
-// singleValueOf returns a single value from a text. If the text is secret, the value is one secret, as in a request header.
+// singleValueOf returns a single value from a text. If the text is secret, the value is one secret, as in a request
+// header.
 func singleValueOf(text string) string {
 	if m, ok := mark.First(text, mark.Secrets, mark.Token); ok {
 		return mark.New(mark.Token, m.Detail)
@@ -169,7 +170,7 @@ func showsSecret(sh *shell.Shell, settings string, names []string) bool {
 		name, value, _ := strings.Cut(line, "=")
 		hasValue := strings.Trim(value, "\"' \r\n") != ""
 		hasLogin := strings.Contains(value, "://") && strings.Contains(value, "@")
-		if (hasValue && shell.SuggestsSecret(strings.TrimSpace(name))) || hasLogin || sh.HasCredential(line) {
+		if (hasValue && shell.IsSecretName(strings.TrimSpace(name))) || hasLogin || sh.HasCredential(line) {
 			return true
 		}
 	}
@@ -322,7 +323,7 @@ func selectsNoSecrets(pattern string) bool {
 		plain := match.HasSuffix(name, "_HOST", "_PORT", "_SOCK", "_REGION", "_PROFILE", "_PROVIDER", "_ENABLED",
 			"_DIR", "_HOME", "_VERSION", "_CLIENT_ID")
 		isVariable := len(name) >= 3 && consistsOf(name, uppercase+digits+"_")
-		maybeSecret := shell.SuggestsSecret(name) || (asksSecret(name) && !plain)
+		maybeSecret := shell.IsSecretName(name) || (asksSecret(name) && !plain)
 		if !isVariable || maybeSecret {
 			return false
 		}

@@ -40,7 +40,7 @@ func mayLeaveProject(sh *shell.Shell, name string, args []string) bool {
 
 	// A program's own variables, such as npm_config_prefix, may choose its directory.
 	settings := sh.Values(func(variable string) bool {
-		return strings.HasPrefix(strings.ToLower(variable), name+"_") && !shell.SuggestsSecret(variable)
+		return strings.HasPrefix(strings.ToLower(variable), name+"_") && !shell.IsSecretName(variable)
 	})
 	if mark.Has(strings.Join(settings, "")) || has(args, "--config-env") {
 		return true

@@ -64,7 +64,8 @@ func handleFilterCmdlet(_ *shell.Shell, args []string, in string) string {
 	return in
 }
 
-// handleLookupCmdlet handles cmdlets that find processes or packages by name, for another cmdlet that ends or removes them.
+// handleLookupCmdlet handles cmdlets that find processes or packages by name, for another cmdlet that ends or removes
+// them.
 func handleLookupCmdlet(_ *shell.Shell, args []string, _ string) string {
 	return strings.Join(operands(args[1:]), "\n")
 }

@@ -15,9 +15,9 @@ import (
 // packagesMax is the number of packages of a workspace whose scripts are read for one command.
 const packagesMax = 256
 
-// followPackageScript follows a script of package.json in each package that the command selects. ok is false if none has the
-// script.
-func followPackageScript(sh *shell.Shell, command []string, name string, args []string, in string) (out string, ok bool) {
+// runPackageScript follows a script of package.json in each package that the command selects. ok is false if none
+// has the script.
+func runPackageScript(sh *shell.Shell, command []string, name string, args []string, in string) (out string, ok bool) {
 	for _, dir := range packageDirs(sh, command) {
 		sub := sh.Clone()
 		sub.Dir = dir
@@ -35,8 +35,8 @@ func followPackageScript(sh *shell.Shell, command []string, name string, args []
 	return out, ok
 }
 
-// packageDirs returns the directories in which a package manager may run a script. It finds the packages of a workspace by
-// the usual names of their directories. If it finds none, or if an option may belong to the script, the working
+// packageDirs returns the directories in which a package manager may run a script. It finds the packages of a workspace
+// by the usual names of their directories. If it finds none, or if an option may belong to the script, the working
 // directory counts too.
 func packageDirs(sh *shell.Shell, command []string) []string {
 	if end := slices.Index(command, "--"); end >= 0 {

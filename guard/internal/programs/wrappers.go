@@ -223,8 +223,8 @@ func hasRules(name string) bool {
 	return listed || handlerFor(name) != nil || reachOf()[name] != noReach || wrappers()[name] != ""
 }
 
-// followCommandIn follows the first known program in args. Options, their values and at most skip other operands may precede
-// it.
+// followCommandIn follows the first known program in args. Options, their values and at most skip other operands may
+// precede it.
 func followCommandIn(sh *shell.Shell, args []string, skip int, in string) string {
 	for i, arg := range args {
 		isForPeople := match.In(args[max(i-1, 0)], forPeople...)

@@ -18,12 +18,12 @@ type Loss struct {
 	Statement string
 	Column    bool // loses only a column or a partition
 	Ledger    bool // changes the table in which a migration tool records its migrations
-	Temporary bool // affects a table that is temporary, judging by its name
+	Temporary bool // affects a table that is temporary, based on its name
 }
 
 var credentialNames = lexicon.List("credential-names")
 
-// SelectsCredentials reports whether a text selects credentials, judging by the names of columns and tables.
+// SelectsCredentials reports whether a text selects credentials, based on the names of columns and tables.
 func SelectsCredentials(text string) bool {
 	for statement := range strings.SplitSeq(strings.ToLower(stripCommentsAndStrings(text)), ";") {
 		statement, _, _ = strings.Cut(statement, " where ")
@@ -127,7 +127,8 @@ func Losses(text string) []Loss {
 	return found
 }
 
-// stripCommentsAndStrings removes comments and empties strings. An unterminated comment or string extends to the end of the text.
+// stripCommentsAndStrings removes comments and empties strings. An unterminated comment or string extends to the end of
+// the text.
 func stripCommentsAndStrings(text string) string {
 	var kept strings.Builder
 	for text != "" {
@@ -214,8 +215,8 @@ var (
 	explainOptions = lexicon.List("explain-options")
 )
 
-// executedStatement returns the statement after BEGIN or EXPLAIN. It returns nothing for EXPLAIN without ANALYZE, which does
-// not run its statement.
+// executedStatement returns the statement after BEGIN or EXPLAIN. It returns nothing for EXPLAIN without ANALYZE, which
+// does not run its statement.
 func executedStatement(words []string) []string {
 	for len(words) > 0 && match.In(words[0], "begin", "explain") {
 		if words[0] == "explain" && !match.In("analyze", words[:min(len(words), 8)]...) {
@@ -249,8 +250,8 @@ func alterLoss(words []string) (Loss, bool) {
 	return Loss{}, false
 }
 
-// changesMigrationTable reports whether a statement changes the table in which a migration tool records its migrations. The tool
-// may then run migrations twice, or never.
+// changesMigrationTable reports whether a statement changes the table in which a migration tool records its migrations.
+// The tool may then run migrations twice, or never.
 func changesMigrationTable(w []string) bool {
 	table := w[1]
 	if w[0] == "delete" && len(w) > 2 {
