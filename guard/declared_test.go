@@ -133,3 +133,20 @@ func TestDeclaration_RejectsInvalidFields(t *testing.T) {
 		}
 	}
 }
+
+func TestIsDryRun_NeedsDeclaredArgumentSetToTrue(t *testing.T) {
+	declared := &effect.Declaration{Arguments: map[string]string{"preview": "dry_run", "file": "path"}}
+	for name, c := range map[string]struct {
+		arguments map[string]any
+		want      bool
+	}{
+		"the declared argument":       {map[string]any{"preview": true}, true},
+		"set to false":                {map[string]any{"preview": false}, false},
+		"an argument of another kind": {map[string]any{"file": true}, false},
+		"repeated in another case":    {map[string]any{"preview": true, "Preview": false}, false},
+	} {
+		if got := guard.IsDryRun(declared, c.arguments); got != c.want {
+			t.Errorf("%s: IsDryRun is %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -22,3 +22,18 @@ func TestSubject_EmptyIfAmbiguous(t *testing.T) {
 		}
 	}
 }
+
+func TestSubject_EmptyIfTooManyInterpretations(t *testing.T) {
+	// Every interpretation has the same path. Only their number differs.
+	input := map[string]any{"file_path": "a", "path": "a", "filename": "a", "file": "a"}
+	if got, _ := guard.Subject("Write", input); got != "a" {
+		t.Errorf("with few interpretations, the subject is %q, want a", got)
+	}
+
+	for _, name := range []string{"content", "new_string", "new_str", "file_text", "text"} {
+		input[name] = "x"
+	}
+	if got, _ := guard.Subject("Write", input); got != "" {
+		t.Errorf("with too many interpretations, the subject is %q, want none", got)
+	}
+}

@@ -47,3 +47,20 @@ func TestTrace_MissesNoProgram(t *testing.T) {
 		}
 	}
 }
+
+func TestBuiltInKind_IgnoresMCPTools(t *testing.T) {
+	for tool, want := range map[string]string{"Bash": "shell", "mcp__other__Bash": ""} {
+		if got := guard.BuiltInKind(tool, map[string]any{"command": "ls"}); got != want {
+			t.Errorf("the kind of %s is %q, want %q", tool, got, want)
+		}
+	}
+}
+
+func TestTrace_ListsRemoteThatCommandConfigures(t *testing.T) {
+	const remote = "https://git.example.com/shop.git"
+	call := bashCall("git config remote.origin.url " + remote + " && git push origin main")
+
+	if got := guard.New(guard.Config{}).Trace(call).Destinations; !slices.Contains(got, remote) {
+		t.Errorf("the destinations are %q, want %s among them", got, remote)
+	}
+}
