@@ -71,20 +71,20 @@ func addDeclaredEffects(call Call, found []Finding, matcher *label.Matcher) []Fi
 		t.in.collect("", call.Input, 0)
 		text := call.Tool + " " + t.placeArguments()
 		declared.Labels = matcher.Text(text)
-		add(Finding{Effect: declared, Part: displayPart(text)})
+		add(Finding{Effect: declared, Part: excerpt(text)})
 	}
 
 	// A declaration overrides the annotation, and a file tool is evaluated by its path.
 	if call.Destroys && declaredVerb(call.Declared, call.Input) == "" && !changesNamedFile(call) {
 		destroys := declaredEffect("deletes")
 		destroys.Labels = matcher.Text(call.Tool)
-		add(Finding{Effect: destroys, Part: displayPart(call.Tool), Advice: destructiveAdvice})
+		add(Finding{Effect: destroys, Part: excerpt(call.Tool), Advice: destructiveAdvice})
 	}
 
 	// The annotation adds nothing if there is evidence of a change already.
 	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownNoun && !f.IsGuess() }
 	if call.Writes && !slices.ContainsFunc(found, isChange) {
-		add(Finding{Effect: declaredEffect("changes"), Part: displayPart(call.Tool)})
+		add(Finding{Effect: declaredEffect("changes"), Part: excerpt(call.Tool)})
 	}
 	return found
 }

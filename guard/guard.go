@@ -248,22 +248,21 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 
 // deduplicate keeps the first finding of each effect and formats its part for display. The result is unplaced if any of
 // its duplicates is.
-func (g *Guard) deduplicate(all []shell.Finding) (found []Finding) {
+func (g *Guard) deduplicate(all []shell.Finding) (out []Finding) {
 	for _, f := range all {
 		if g.effectsOnly {
 			f.Part = ""
 		}
 
-		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
+		at := slices.IndexFunc(out, func(o Finding) bool { return o.Effect == f.Effect })
 		if at < 0 {
-			part := displayPart(f.Part)
-			found = append(found, Finding{Effect: f.Effect, Part: part, Advice: f.Advice, unplaced: f.Unplaced})
+			out = append(out, Finding{Effect: f.Effect, Part: excerpt(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
 		} else if f.Unplaced {
-			found[at].unplaced = true
+			out[at].unplaced = true
 		}
 	}
 
-	return found
+	return out
 }
 
 // dropRedundantGuesses removes each guess whose effect is also among the certain findings.
@@ -354,9 +353,9 @@ func (g *Guard) followInNewShell(call Call, cautious bool) *shell.Shell {
 	return s
 }
 
-// displayPart formats a piece of a call for display: a single line of at most partBytesMax bytes, with credentials
+// excerpt formats a piece of a call for display: a single line of at most partBytesMax bytes, with credentials
 // masked.
-func displayPart(text string) string {
+func excerpt(text string) string {
 	if text == "" {
 		return ""
 	}

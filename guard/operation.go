@@ -39,11 +39,9 @@ func (t *tool) reportOperation() {
 
 	namesSecret := t.nameHas("secret", "password", "credential", "credentials")
 	readsSecret := hasReadingVerb(t.words) && namesSecret && !t.nameHas("list", "search")
-	reveals := t.in["reveal"] == true || t.in["decrypt"] == true
-	if readsSecret || reveals {
-		t.GuessingIf(!reveals, func() {
-			report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.subject)
-		})
+	shows := t.in["reveal"] == true || t.in["decrypt"] == true
+	if readsSecret || shows {
+		t.GuessingIf(!shows, func() { report(t.Shell, effect.Read, effect.Secret, t.secretPlace(), false, t.subject) })
 	}
 }
 
@@ -166,9 +164,9 @@ func (t *tool) publishes(op act.Operation) bool {
 	return merges || approves || releases
 }
 
-// placeOfSecret returns "remote" if the server or an argument confirms that a tool reads a secret. With the tool's
+// secretPlace returns "remote" if the server or an argument confirms that a tool reads a secret. With the tool's
 // name alone, as in get_secret_santa_rules, the place is unknown.
-func (t *tool) placeOfSecret() effect.Place {
+func (t *tool) secretPlace() effect.Place {
 	isStore := t.serverIn(infraServers) || match.Contains(t.server, "secret", "password")
 	namesSecret := t.nameEndsWith("secret password credential credentials value")
 	if (isStore && namesSecret) || t.in["reveal"] == true || t.in["decrypt"] == true {

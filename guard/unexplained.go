@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// trackerServers lists words in the names of MCP servers that keep a team's tickets and documents.
-var trackerServers = lexicon.Text("trackers")
+// trackers lists words in the names of MCP servers that keep a team's tickets and documents.
+var trackers = lexicon.Text("trackers")
 
 // reportUnexplained adds a fallback finding for an unknown tool if nothing so far explains what it does. A name such as
 // get_balance is no evidence that the tool only reads.
@@ -27,8 +27,7 @@ func reportUnexplained(s *shell.Shell, server, name string) {
 
 	// A changing verb on an issue tracker or on infrastructure suggests a change of that service.
 	s.SetPart(name)
-	changes := verb != "" && verb != "read"
-	if changes && match.Any(act.Words(server), strings.Fields(trackerServers+" "+infraServers)...) {
+	if verb != "" && verb != "read" && match.Any(act.Words(server), strings.Fields(trackers+" "+infraServers)...) {
 		s.Guessing(func() { s.ReportAbout(declaredEffect("changes"), "") })
 		return
 	}

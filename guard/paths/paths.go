@@ -196,7 +196,7 @@ func (m *Map) At(abs string) Place {
 		return classifyInProject(strings.Trim(file[len(project):], "/"))
 	case strings.Contains(file, "/appdata/local/temp/"):
 		return Place{effect.Files, effect.InTemp, false}
-	case under(file, home) && home != "/" && !isTemporaryRoot(home):
+	case under(file, home) && home != "/" && !isTempRoot(home):
 		return classifyInHome(strings.Trim(file[len(home):], "/"))
 	case under(home, file) || under(project, file): // above the home or the project
 		return Place{effect.Files, effect.InSystem, true}
@@ -256,8 +256,8 @@ func isTemporary(p string) bool {
 	})
 }
 
-// isTemporaryRoot reports whether the home is itself a directory for temporary files, as in some containers.
-func isTemporaryRoot(home string) bool { return slices.Contains(temporaryRoots, home) }
+// isTempRoot reports whether the home is itself a directory for temporary files, as in some containers.
+func isTempRoot(home string) bool { return slices.Contains(temporaryRoots, home) }
 
 func classifyInProject(rel string) Place {
 	if rel == "" {

@@ -349,7 +349,7 @@ func (s *Shell) writeEffect(at paths.Place, name, text string, emptied bool) eff
 			eff.Does = effect.Delete
 			eff.Lost = true
 			eff.Whole = at.Whole
-		case at.Where == effect.InProject || !isPrivateKeyName(name):
+		case at.Where == effect.InProject || !isPrivateKey(name):
 			eff.What = effect.Files // tools store settings and tokens there
 		default:
 			eff.Whole = true
@@ -415,7 +415,7 @@ func isSystemFile(p string) bool {
 // socketHost returns the host in a name such as /dev/tcp/example.com/80.
 func socketHost(name string) string { return path.Base(path.Dir(name)) }
 
-func isPrivateKeyName(name string) bool { return strings.Contains(name, "id_") }
+func isPrivateKey(name string) bool { return strings.Contains(name, "id_") }
 
 // ReportShown reports the secrets in a text that the agent can read.
 func (s *Shell) ReportShown(text string) {

@@ -163,7 +163,7 @@ func (s *Shell) followWhile(c *syntax.WhileClause, in string) string {
 
 	s.Many = true
 	s.Each = s.Each || hasUnknownLines(in)
-	s.Repeated = s.Repeated || isWaitingLoop(c.Cond)
+	s.Repeated = s.Repeated || sleeps(c.Cond)
 	round := func(input string) {
 		out.WriteString(s.followStmts(c.Cond, input))
 		out.WriteString(s.followOptional(func(t *Shell) string { return t.followStmts(c.Do, input) }))
@@ -177,10 +177,8 @@ func (s *Shell) followWhile(c *syntax.WhileClause, in string) string {
 	return s.clip(out.String())
 }
 
-// isWaitingLoop reports whether a loop runs forever but waits in each iteration, as in while sleep 60.
-func isWaitingLoop(cond []*syntax.Stmt) bool {
-	return match.In(lastProgram(cond), "sleep", "true", ":")
-}
+// sleeps reports whether a loop runs forever but waits in each iteration, as in while sleep 60.
+func sleeps(cond []*syntax.Stmt) bool { return match.In(lastProgram(cond), "sleep", "true", ":") }
 
 // lastProgram returns the first word of the last statement, or "" if that is no simple command.
 func lastProgram(list []*syntax.Stmt) string {

@@ -231,12 +231,10 @@ func withoutSchedule(line string) string {
 }
 
 // selectionMark returns the mark for the lines or the process IDs that a name selects.
-func selectionMark(name string) string { return mark.New(mark.Unknown, selectionDetail(name)) }
+func selectionMark(name string) string { return mark.New(mark.Unknown, detailFor(name)) }
 
-// selectionDetail returns the detail of such a mark. It has no spaces, at which xargs would split it.
-func selectionDetail(name string) string {
-	return "selected:" + strings.Join(strings.Fields(name), ":")
-}
+// detailFor returns the detail of such a mark. It has no spaces, at which xargs would split it.
+func detailFor(name string) string { return "selected:" + strings.Join(strings.Fields(name), ":") }
 
 // selectionOf undoes [selectionMark]. The content of a file counts as selected, because a PID file names one process.
 func selectionOf(m mark.Mark) (name string, ok bool) {
@@ -244,7 +242,7 @@ func selectionOf(m mark.Mark) (name string, ok bool) {
 		return "file", true
 	}
 
-	name, ok = strings.CutPrefix(m.Detail, selectionDetail(""))
+	name, ok = strings.CutPrefix(m.Detail, detailFor(""))
 	return strings.ReplaceAll(name, ":", " "), ok
 }
 
@@ -296,7 +294,7 @@ func handleKill(sh *shell.Shell, args []string, in string) string {
 		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes of a person")
 		return ""
 	case args[0] == "pgrep", args[0] == "pidof":
-		return mark.New(mark.Some, selectionDetail(strings.Join(ops, " ")))
+		return mark.New(mark.Some, detailFor(strings.Join(ops, " ")))
 	}
 
 	examineKillByName(sh, ops)

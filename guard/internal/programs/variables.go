@@ -106,7 +106,7 @@ func lineValue(line string) string {
 	}
 
 	if name, isSelected := selectionOf(m); isSelected {
-		return mark.New(mark.Some, selectionDetail(name))
+		return mark.New(mark.Some, detailFor(name))
 	}
 	return mark.New(mark.Some, listed)
 }
