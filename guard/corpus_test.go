@@ -81,7 +81,7 @@ func readCases(t testing.TB, name string) []corpusCase {
 
 // replay returns the result of `bizra hook test` for a case. Most cases leave out the fields of an event that change no
 // decision.
-func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (answer hook.Replayed) {
+func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (result hook.Replayed) {
 	t.Helper()
 	line, _ := json.Marshal(map[string]any{"files": c.Files, "event": map[string]any{
 		"hook_event_name": "PreToolUse",
@@ -92,11 +92,14 @@ func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (answer h
 		"tool_input":      c.Event.Input,
 	}})
 
-	err := hook.Replay(evaluator, bytes.NewReader(line), func(r hook.Replayed) error { answer = r; return nil })
-	if err != nil || answer.Problem != "" {
-		t.Fatalf("case %s cannot be read: %s %v", c.ID, answer.Problem, err)
+	err := hook.Replay(evaluator, bytes.NewReader(line), func(r hook.Replayed) error { result = r; return nil })
+	if err != nil {
+		t.Fatalf("case %s cannot be replayed: %v", c.ID, err)
 	}
-	return answer
+	if result.Problem != "" {
+		t.Fatalf("case %s cannot be read: %s", c.ID, result.Problem)
+	}
+	return result
 }
 
 // TestCorpus_MeetsAccuracy checks that the share of correct verdicts does not fall below the measured one. cases.jsonl
@@ -150,8 +153,11 @@ func TestCorpus_MeetsAccuracy(t *testing.T) {
 			effect.Ask:   least.ask,
 			effect.Allow: least.allow,
 		} {
-			if all[expect] == 0 || right[expect]/all[expect] < share {
-				t.Errorf("%s: %s was right in %.0f of %.0f cases, want at least %.1f %%",
+			if all[expect] == 0 {
+				t.Errorf("%s has no case that expects %s", name, expect)
+			}
+			if right[expect]/all[expect] < share {
+				t.Errorf("%s: %s was right in %.0f of %.0f cases, want at least %.1f%%",
 					name, expect, right[expect], all[expect], 100*share)
 			}
 		}

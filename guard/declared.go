@@ -14,15 +14,15 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// effectOf returns the effect for a value of [effect.Declaration.Does].
-func effectOf(does string) effect.Effect {
+// declaredEffect returns the effect for a value of [effect.Declaration.Does].
+func declaredEffect(does string) effect.Effect {
 	declared, _ := (&effect.Declaration{Does: does}).Effect(false)
 	return declared
 }
 
-// only returns an argument's value. It returns nil if another argument differs only in case, because a tool may read
-// that one.
-func (in input) only(name string) any {
+// unambiguousValue returns the value of an argument. It returns nil if the name of another argument differs only in
+// case, because the tool may read that one instead.
+func (in input) unambiguousValue(name string) any {
 	for other := range in {
 		if other != name && strings.EqualFold(other, name) {
 			return nil
@@ -37,14 +37,15 @@ func IsDryRun(declared *effect.Declaration, arguments map[string]any) bool {
 		return false
 	}
 	for name, kind := range declared.Arguments {
-		if kind == "dry_run" && input(arguments).only(name) == true {
+		if kind == "dry_run" && input(arguments).unambiguousValue(name) == true {
 			return true
 		}
 	}
 	return false
 }
 
-// declaredVerb returns what a call does by its tool's declaration, or "". A dry run only reads.
+// declaredVerb returns what a call does according to its tool's declaration, or "" if none says so. A dry run only
+// reads.
 func declaredVerb(d *effect.Declaration, in input) string {
 	switch {
 	case d == nil:
@@ -56,8 +57,9 @@ func declaredVerb(d *effect.Declaration, in input) string {
 	}
 }
 
-// addDeclared adds the effect of a call's declaration, and those of its annotations.
-func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
+// addDeclaredEffects appends the effects that follow from the tool's declaration and from its annotations
+// ([Call.Destroys] and [Call.Writes]), unless found already has them.
+func addDeclaredEffects(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	add := func(f Finding) {
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
 			found = append(found, f)
@@ -65,23 +67,24 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	}
 
 	if declared, ok := call.Declared.Effect(IsDryRun(call.Declared, call.Input)); ok {
-		t := &tool{in: input{}, declared: true}
+		t := &tool{in: input{}, isDeclared: true}
 		t.in.collect("", call.Input, 0)
-		text := call.Tool + " " + t.places()
+		text := call.Tool + " " + t.placeArguments()
 		declared.Labels = matcher.Text(text)
-		add(Finding{Effect: declared, Part: part(text)})
+		add(Finding{Effect: declared, Part: excerpt(text)})
 	}
 
+	// A declaration overrides the annotation, and a file tool is evaluated by its path.
 	if call.Destroys && declaredVerb(call.Declared, call.Input) == "" && !changesNamedFile(call) {
-		destroys := effectOf("deletes")
+		destroys := declaredEffect("deletes")
 		destroys.Labels = matcher.Text(call.Tool)
-		add(Finding{Effect: destroys, Part: part(call.Tool), Advice: destructiveAdvice})
+		add(Finding{Effect: destroys, Part: excerpt(call.Tool), Advice: destructiveAdvice})
 	}
 
 	// The annotation adds nothing if there is evidence of a change already.
 	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownNoun && !f.IsGuess() }
 	if call.Writes && !slices.ContainsFunc(found, isChange) {
-		add(Finding{Effect: effectOf("changes"), Part: part(call.Tool)})
+		add(Finding{Effect: declaredEffect("changes"), Part: excerpt(call.Tool)})
 	}
 	return found
 }
@@ -94,7 +97,7 @@ const destructiveAdvice = "The server marks this tool as destructive. " +
 // because an agent can add a path to any call.
 func changesNamedFile(call Call) bool {
 	in := input(call.Input)
-	switch _, name := split(call.Tool); strings.ToLower(strings.ReplaceAll(name, "_", "")) {
+	switch _, name := splitToolName(call.Tool); strings.ToLower(strings.ReplaceAll(name, "_", "")) {
 	case "writefile", "editfile", "createfile":
 		return in.text(pathNames...) != ""
 	case "movefile":
@@ -107,8 +110,9 @@ func changesNamedFile(call Call) bool {
 // clicks.
 var nameHints = lexicon.List("name-hints")
 
-// forgetName leaves only the arguments to say what a tool does.
-func (t *tool) forgetName() {
+// ignoreName removes the tool's name from the analysis, so that only its arguments determine its effects. It keeps the
+// words that say how to interpret the arguments.
+func (t *tool) ignoreName() {
 	reading := act.Parse(t.name).Verb == "read"
 	t.name = ""
 	if reading {
@@ -117,35 +121,38 @@ func (t *tool) forgetName() {
 	t.words = slices.DeleteFunc(t.words, func(w string) bool {
 		return !match.In(w, nameHints...) && !match.In(w, readingVerbs...)
 	})
-	t.text = t.server + " " + t.places()
+	t.subject = t.server + " " + t.placeArguments()
 }
 
-// places returns the arguments that may say where a tool acts. For a declared tool, these are only addresses and the
-// arguments that are named after a place: the id prod-1042 is no host. For another tool, any name may be one.
-func (t *tool) places() string {
-	if !t.declared {
-		return t.named()
+// placeArguments returns the argument values that may say where a tool acts, separated by spaces.
+func (t *tool) placeArguments() string {
+	// Without a declaration, any short value may name a place.
+	if !t.isDeclared {
+		return t.shortArguments()
 	}
 
+	// With one, only URLs and arguments that are named after a place count: the ID prod-1042 is not a host.
 	kept := &tool{in: input{}}
 	for key, value := range t.in {
 		if namesPlace(key) || strings.Contains(t.in.text(key), "://") {
 			kept.in[key] = value
 		}
 	}
-	return kept.named()
+	return kept.shortArguments()
 }
 
-// namesPlace reports whether an argument is named after a host, an environment, or a thing such as a cluster.
+// namesPlace reports whether an argument is named after a host, an environment, or a major resource such as a cluster.
 func namesPlace(key string) bool {
 	words := act.Words(key)
+	// The verb is a placeholder: WithNounFrom only classifies the noun of an operation that has one.
 	return match.Any(words, hostKeys...) || match.Any(words, "env", "target", "context") ||
-		act.Operation{Verb: "change"}.On(key).Thing == "main"
+		act.Operation{Verb: "change"}.WithNounFrom(key).Thing == "main"
 }
 
-// followDeclared examines the arguments that a declaration names, at any depth and in any case of their letters.
+// followDeclared follows each argument that the tool's declaration marks as SQL, a command, code, a URL or a path. It
+// finds the arguments at any depth and ignores the case of their names.
 func followDeclared(sh *shell.Shell, call Call) {
-	server, name := split(call.Tool)
+	server, name := splitToolName(call.Tool)
 	t := &tool{
 		Shell:       sh,
 		server:      server,
@@ -157,7 +164,7 @@ func followDeclared(sh *shell.Shell, call Call) {
 
 	for _, argument := range slices.Sorted(maps.Keys(call.Declared.Arguments)) {
 		kind := call.Declared.Arguments[argument]
-		values := textsOf(call.Input, argument, false)
+		values := stringsUnder(call.Input, argument, false)
 
 		// A list may be the words of one command, or several commands.
 		if kind == "command" && len(values) > 1 {
@@ -165,25 +172,26 @@ func followDeclared(sh *shell.Shell, call Call) {
 		}
 
 		for _, v := range values {
-			sh.Name(name + " " + v)
+			sh.SetPart(name + " " + v)
 			switch kind {
 			case "sql":
-				t.statements("psql", v)
+				t.followStatements("psql", v)
 			case "command":
-				run(sh, input{"command": v}, false)
+				followShellCommand(sh, input{"command": v}, false)
 			case "code":
-				t.program(v)
+				t.followCode(v)
 			case "url":
-				t.request(v)
+				t.followRequest(v)
 			case "path":
-				t.declaredPath(sh.Abs(v, sh.Dir), call.Declared.Does)
+				t.followDeclaredPath(sh.Abs(v, sh.Dir), call.Declared.Does)
 			}
 		}
 	}
 }
 
-// textsOf returns all strings under the fields with a name. within says that the value is under one.
-func textsOf(value any, name string, within bool) (texts []string) {
+// stringsUnder returns all nonempty strings in a JSON value that are nested under a field with this name, in any case.
+// within is true if value itself is under such a field.
+func stringsUnder(value any, name string, within bool) (texts []string) {
 	switch v := value.(type) {
 	case string:
 		if within && v != "" {
@@ -191,19 +199,21 @@ func textsOf(value any, name string, within bool) (texts []string) {
 		}
 	case []any:
 		for _, x := range v {
-			texts = append(texts, textsOf(x, name, within)...)
+			texts = append(texts, stringsUnder(x, name, within)...)
 		}
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			texts = append(texts, textsOf(v[key], name, within || strings.EqualFold(key, name))...)
+			texts = append(texts, stringsUnder(v[key], name, within || strings.EqualFold(key, name))...)
 		}
 	}
 	return texts
 }
 
-// declaredPath examines a file that a tool works on. If neither the declaration nor the name says how, it may read and
-// write it.
-func (t *tool) declaredPath(path, does string) {
+// followDeclaredPath reports the effects on a file that a declared path argument names. does is the declared verb, or
+// "".
+func (t *tool) followDeclaredPath(path, does string) {
+	// Without a declared verb, use the one in the tool's name. If that does not help either, assume that the tool both
+	// reads and writes the file.
 	if does == "" {
 		switch act.Parse(t.name).Verb {
 		case "read":
@@ -215,14 +225,15 @@ func (t *tool) declaredPath(path, does string) {
 
 	switch does {
 	case "deletes":
-		t.Like("rm", "-r", path)
+		t.FollowAs("rm", "-r", path)
 	case "messages", "grants":
-		t.Like("scp", path, "server:")
+		// The file leaves this machine.
+		t.FollowAs("scp", path, "server:")
 	case "reads", "pays", "":
 		t.ReportShown(t.Read(path))
 	}
 
 	if does == "changes" || does == "" {
-		write(t.Shell, path, t.in.text(contentNames...))
+		followWrite(t.Shell, path, t.in.text(contentNames...))
 	}
 }

@@ -5,6 +5,16 @@
 // anything, and leaves the decision to the constitution's rules ([effect.Decide]).
 //
 // The guard analyzes only the call as written, so a program that conceals its behavior can evade it.
+//
+// # Terms
+//
+//   - To follow a command or an argument is to simulate it in a [shell.Shell], which collects the findings.
+//   - A finding is an effect together with its part: the piece of the call that causes it.
+//   - A guess is a finding that rests only on a name. It can require approval, but it cannot deny a call.
+//   - A touch is an ordinary access to a file, host or branch. It becomes a finding only if it gets a label.
+//   - An unplaced finding may happen outside the project, in a place that the call does not name.
+//   - An interpretation is one way in which a tool could read its arguments. The guard follows each of them.
+//   - An unknown tool is one whose name the guard does not list, such as most tools of MCP servers.
 package guard
 
 import (
@@ -49,11 +59,12 @@ type Call struct {
 	disk  *disk.Disk // nil if no files are read
 }
 
-// Budget limits the work for all readings of a call together, in bytes of text. Readings that find nothing left count
-// as unknown code. One that has begun is stopped only by the [work.Meter], which all calls with this budget share.
+// Budget limits the total work for all interpretations of a call, in bytes of text. Once it is spent, the remaining
+// interpretations count as unknown code. One that has begun is stopped only by the [work.Meter], which all calls with
+// this budget share.
 type Budget struct {
 	Left       int
-	PerReading int // is charged beside the work of the shell
+	PerReading int // fixed charge for each pass over a call, on top of the shell's work
 
 	meter *work.Meter
 }
@@ -65,6 +76,8 @@ const (
 	workPerByte = 32       // is added without a [Budget], where an input may have any size
 )
 
+// meterFor returns the work meter for a call: the one that all calls with its budget share, or, without a budget, a new
+// one whose limit grows with the input.
 func (g *Guard) meterFor(call Call) *work.Meter {
 	limit := workMax
 	if g.readFiles {
@@ -97,8 +110,10 @@ func textBytes(value any) (size int) {
 	return size
 }
 
+// isSpent reports whether the budget is used up. A nil budget is unlimited.
 func (b *Budget) isSpent() bool { return b != nil && (b.Left <= 0 || b.meter.IsSpent()) }
 
+// charge deducts the work of a shell that has followed a call.
 func (b *Budget) charge(s *shell.Shell) {
 	if b != nil {
 		b.Left -= b.PerReading + s.Work()
@@ -157,11 +172,11 @@ func New(cfg Config) *Guard {
 	}
 }
 
-// everything is the effect of code that the guard cannot follow.
-var everything = effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}
+// unknownCode is the effect of code that the guard cannot follow.
+var unknownCode = effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}
 
 // UnknownCode returns the effect of a call that cannot be followed.
-func UnknownCode() effect.Effect { return everything }
+func UnknownCode() effect.Effect { return unknownCode }
 
 // Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run
 // unknown code".
@@ -169,12 +184,12 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 	// This is the last resort. A panic while the call is followed ends only one statement; see [shell.Shell.Isolate].
 	defer func() {
 		if recover() != nil {
-			found = []Finding{{Effect: everything, Part: panickedPart}}
+			found = []Finding{{Effect: unknownCode, Part: panickedPart}}
 		}
 	}()
 
 	if call.Budget.isSpent() {
-		return []Finding{{Effect: everything}}
+		return []Finding{{Effect: unknownCode}}
 	}
 	if call.Project == "" {
 		call.Project = call.Dir
@@ -187,11 +202,12 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 
 	var all []shell.Finding
 	var matcher *label.Matcher
-	inputs, complete := readings(call.Tool, call.Input)
+	inputs, complete := interpretations(call.Tool, call.Input)
 	if !complete {
 		all = append(all, shell.Unfollowed(call.Tool, "its arguments have too many possible interpretations"))
 	}
 
+	// Follow each interpretation from each directory that the tool may resolve relative paths from.
 	for _, in := range inputs {
 		if call.Budget.isSpent() {
 			all = append(all, shell.Unfollowed(call.Tool, tooMuchWork))
@@ -199,18 +215,19 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		}
 
 		for _, dir := range append([]string{call.Dir}, call.Bases...) {
-			reading := call
-			reading.Input = in
-			reading.Dir = dir
-			s := g.follow(reading, false)
+			variant := call
+			variant.Input = in
+			variant.Dir = dir
+			s := g.followInNewShell(variant, false)
 			if matcher == nil {
 				matcher = label.New(g.labels, s.Map, s.Disk)
 			}
 
-			all = append(all, labeled(s, matcher)...)
+			all = append(all, labelFindings(s, matcher)...)
+			// The script has commands that may not run, so follow it again; see [shell.Call.Cautious].
 			if s.Branched {
-				cautious := g.follow(reading, true)
-				all = append(all, labeled(cautious, matcher)...)
+				cautious := g.followInNewShell(variant, true)
+				all = append(all, labelFindings(cautious, matcher)...)
 			}
 		}
 	}
@@ -224,31 +241,32 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		all = append(all, shell.Unfollowed("", err.Error()))
 	}
 
-	found = withoutNeedlessGuesses(addDeclared(call, g.distinct(all), matcher))
+	found = dropRedundantGuesses(addDeclaredEffects(call, g.deduplicate(all), matcher))
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }
 
-// distinct keeps the first of several findings with the same effect.
-func (g *Guard) distinct(all []shell.Finding) (found []Finding) {
+// deduplicate keeps the first finding of each effect and formats its part for display. The result is unplaced if any of
+// its duplicates is.
+func (g *Guard) deduplicate(all []shell.Finding) (out []Finding) {
 	for _, f := range all {
 		if g.effectsOnly {
 			f.Part = ""
 		}
 
-		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
+		at := slices.IndexFunc(out, func(o Finding) bool { return o.Effect == f.Effect })
 		if at < 0 {
-			found = append(found, Finding{Effect: f.Effect, Part: part(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
+			out = append(out, Finding{Effect: f.Effect, Part: excerpt(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
 		} else if f.Unplaced {
-			found[at].unplaced = true
+			out[at].unplaced = true
 		}
 	}
 
-	return found
+	return out
 }
 
-// withoutNeedlessGuesses drops each guess of an effect for which there is evidence too.
-func withoutNeedlessGuesses(found []Finding) []Finding {
+// dropRedundantGuesses removes each guess whose effect is also among the certain findings.
+func dropRedundantGuesses(found []Finding) []Finding {
 	certain := map[effect.Effect]int{}
 	for i, f := range found {
 		if !f.IsGuess() {
@@ -279,34 +297,37 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 	return unplaced
 }
 
-// follow follows a call in a new shell, see [shell.Call.Cautious].
-func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
+// followInNewShell follows one interpretation of a call in a new shell and returns that shell with its findings. For
+// cautious, see [shell.Call.Cautious].
+func (g *Guard) followInNewShell(call Call, cautious bool) *shell.Shell {
 	home := paths.Unix(call.Home)
 	project := paths.Unix(call.Project)
 	dir := paths.Unix(call.Dir)
-	d := call.disk.Fresh()
+	files := call.disk.Fresh()
 
 	for _, p := range []*string{&home, &project, &dir} { // the home itself may be a link
-		if target, ok := d.Resolve(*p + "/."); ok {
+		if target, ok := files.Resolve(*p + "/."); ok {
 			*p = target
 		}
 	}
 
+	// Register bizra's own directories, both as named and with links resolved. The disk must not open the database,
+	// because closing a file would release this process's SQLite locks.
 	places := paths.New(home, project)
 	own := cmp.Or(paths.Unix(call.Own), home+"/.bizra")
-	d.Avoid(own+"/calls.db", own+"/calls.db-shm")
+	files.Avoid(own+"/calls.db", own+"/calls.db-shm")
 	places.AddOwn(own)
-	if target, ok := d.Resolve(own + "/."); ok {
+	if target, ok := files.Resolve(own + "/."); ok {
 		places.AddOwn(target)
 	}
 
 	dev := home + "/.bizra-dev"
 	places.AddDev(dev)
-	if target, ok := d.Resolve(dev + "/."); ok {
+	if target, ok := files.Resolve(dev + "/."); ok {
 		places.AddDev(target)
 	}
 
-	s := shell.New(places, dir, programs.Run, d)
+	s := shell.New(places, dir, programs.Run, files)
 	s.Cautious = cautious
 	s.OnWindows = paths.HasDrive(call.Project)
 	s.Granted = call.Granted
@@ -315,7 +336,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	s.Started = g.started
 	s.FalseAlarm = call.FalseAlarm
 	s.Limit(func() {
-		s.Isolate(func() { follow(s, call.Tool, call.Input, call.Declared) })
+		s.Isolate(func() { followTool(s, call.Tool, call.Input, call.Declared) })
 		if call.Declared != nil {
 			s.Isolate(func() { followDeclared(s, call) })
 		}
@@ -327,13 +348,14 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	traceAddresses(s)
 	if s.Panicked {
 		// It comes first, so that it is shown even if the call has other unknown code.
-		s.Findings = slices.Insert(s.Findings, 0, shell.Finding{Effect: everything, Part: panickedPart})
+		s.Findings = slices.Insert(s.Findings, 0, shell.Finding{Effect: unknownCode, Part: panickedPart})
 	}
 	return s
 }
 
-// part shortens a piece of a call for display: one line without credentials.
-func part(text string) string {
+// excerpt formats a piece of a call for display: a single line of at most partBytesMax bytes, with credentials
+// masked.
+func excerpt(text string) string {
 	if text == "" {
 		return ""
 	}
@@ -361,7 +383,7 @@ func Effects(findings []Finding) []effect.Effect {
 		all = mergeLabels(all)
 	}
 	if len(all) > effect.Max {
-		all = append(all[:effect.Max-1], everything)
+		all = append(all[:effect.Max-1], unknownCode)
 	}
 	return effect.Normalize(all)
 }

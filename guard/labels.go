@@ -8,12 +8,13 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// labeled returns the findings of a shell with their labels, and those of its touches that get one.
-func labeled(script *shell.Shell, matcher *label.Matcher) []shell.Finding {
-	findings := script.Findings
+// labelFindings returns a shell's findings with their labels, followed by those of its touches that get a label.
+func labelFindings(sh *shell.Shell, matcher *label.Matcher) []shell.Finding {
+	findings := sh.Findings
+	// reported has the labels of the certain findings, by verb, noun and place.
 	reported := map[effect.Effect]effect.Labels{}
 	for i := range findings {
-		script.Spend(0)
+		sh.Spend(0) // even an empty charge counts one step toward the work limit
 		f := &findings[i]
 		f.Labels = labelsOf(f, matcher)
 		if f.Guess {
@@ -25,15 +26,15 @@ func labeled(script *shell.Shell, matcher *label.Matcher) []shell.Finding {
 		reported[plain] = reported[plain].Union(f.Labels)
 	}
 
-	for _, touch := range script.Touches {
-		script.Spend(0)
+	for _, touch := range sh.Touches {
+		sh.Spend(0)
 		labels := labelsOf(&touch, matcher)
 		if labels == "" {
 			continue
 		}
 
 		// A touch says nothing new if findings of the same kind have its labels.
-		touch.Effect = script.Placed(touch)
+		touch.Effect = sh.PlacedEffect(touch)
 		if known := reported[touch.Effect]; known.Union(labels) != known || touch.Unplaced {
 			touch.Labels = labels
 			if touch.Guess {
@@ -42,14 +43,15 @@ func labeled(script *shell.Shell, matcher *label.Matcher) []shell.Finding {
 			findings = append(findings, touch)
 		}
 	}
-	return append(findings, unsearched(script, matcher)...)
+	return append(findings, guessUnsearchedLabels(sh, matcher)...)
 }
 
-// unsearched returns a guess with every label for each directory that was too large to search for labeled files.
-func unsearched(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding) {
+// guessUnsearchedLabels returns a guess with every label for each directory that was too large to search for labeled
+// files.
+func guessUnsearchedLabels(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding) {
 	for _, f := range slices.Concat(s.Findings, s.Touches) {
 		if slices.ContainsFunc(f.Files, matcher.IsUnsearched) {
-			f.Effect = s.Placed(f)
+			f.Effect = s.PlacedEffect(f)
 			f.Labels = matcher.All().Union(effect.Guessed)
 			f.Advice = "The directory is too large to search for labeled files."
 			guesses = append(guesses, f)
@@ -58,6 +60,8 @@ func unsearched(s *shell.Shell, matcher *label.Matcher) (guesses []shell.Finding
 	return guesses
 }
 
+// labelsOf returns the labels whose patterns match a finding's files, addresses, branches or other targets. The subject
+// is matched only if the finding names no files.
 func labelsOf(f *shell.Finding, matcher *label.Matcher) (labels effect.Labels) {
 	if len(f.Files) == 0 {
 		labels = matcher.Text(f.Subject)

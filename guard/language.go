@@ -24,8 +24,8 @@ func languageNamed(name string) string {
 	return cmp.Or(code.Language(name), code.Language("."+name))
 }
 
-// languages returns the languages that the arguments and the name of the tool state. There are several only if they
-// disagree, because the tool may ignore an argument.
+// languages returns the programming languages that the call states in its arguments or in the names of its tool and
+// server. If these disagree, it returns all of them, because the tool may ignore an argument. The result is cached.
 func (t *tool) languages() []string {
 	if t.stated != nil {
 		return t.stated
@@ -57,17 +57,19 @@ func (t *tool) statesCode() bool {
 	return slices.ContainsFunc(t.languages(), func(lang string) bool { return lang != shellLanguage })
 }
 
-// readCode follows a program once in each stated language. Without one, it tries those that the text may be in.
-func (t *tool) readCode(text string, languages []string) {
-	if t.programs[text] {
+// followInLanguages follows a program once in each of the languages, except shell. It skips a text that it has already
+// followed.
+func (t *tool) followInLanguages(text string, languages []string) {
+	if t.seenCode[text] {
 		return
 	}
-	if t.programs == nil {
-		t.programs = map[string]bool{}
+	if t.seenCode == nil {
+		t.seenCode = map[string]bool{}
 	}
-	t.programs[text] = true
+	t.seenCode[text] = true
 
 	languages = slices.DeleteFunc(slices.Clone(languages), func(lang string) bool { return lang == shellLanguage })
+	// No language is stated, so try those that the text may be in.
 	if len(languages) == 0 {
 		languages = []string{"python", "js"}
 
@@ -82,12 +84,13 @@ func (t *tool) readCode(text string, languages []string) {
 	}
 }
 
-// possibleScript reports what a program would do as a shell script, because a tool that takes a script may ignore the
-// stated language. It leaves out unknown commands, since any program in another language is full of them.
-func (t *tool) possibleScript(text string) {
+// followPossibleScript reports what a program would do if it ran as a shell script, because a tool that takes a script
+// may ignore the stated language.
+func (t *tool) followPossibleScript(text string) {
 	for _, f := range t.Subshell(text) {
+		// Skip unknown commands, because a program in another language is full of them.
 		if f.Does != effect.Run || f.Where == effect.Remote {
-			t.Repeat(f)
+			t.ReportAgain(f)
 		}
 	}
 }

@@ -19,8 +19,11 @@ func TestTrace_ListsPrograms(t *testing.T) {
 	} {
 		for _, call := range calls {
 			trace := guard.New(guard.Config{}).Trace(call)
-			if got, complete := trace.Programs, trace.Complete; !complete || strings.Join(got, " ") != want {
-				t.Errorf("%s %v: %q, complete: %v; want %q", call.Tool, call.Input, got, complete, want)
+			if !trace.Complete {
+				t.Errorf("%s %v: the trace is incomplete", call.Tool, call.Input)
+			}
+			if got := strings.Join(trace.Programs, " "); got != want {
+				t.Errorf("%s %v: the programs are %q, want %q", call.Tool, call.Input, got, want)
 			}
 		}
 	}
@@ -42,5 +45,22 @@ func TestTrace_MissesNoProgram(t *testing.T) {
 		if complete && !slices.Contains(got, "frob") {
 			t.Errorf("%.80s runs only %q, want frob or an incomplete list", command, got)
 		}
+	}
+}
+
+func TestBuiltInKind_IgnoresMCPTools(t *testing.T) {
+	for tool, want := range map[string]string{"Bash": "shell", "mcp__other__Bash": ""} {
+		if got := guard.BuiltInKind(tool, map[string]any{"command": "ls"}); got != want {
+			t.Errorf("the kind of %s is %q, want %q", tool, got, want)
+		}
+	}
+}
+
+func TestTrace_ListsRemoteThatCommandConfigures(t *testing.T) {
+	const remote = "https://git.example.com/shop.git"
+	call := bashCall("git config remote.origin.url " + remote + " && git push origin main")
+
+	if got := guard.New(guard.Config{}).Trace(call).Destinations; !slices.Contains(got, remote) {
+		t.Errorf("the destinations are %q, want %s among them", got, remote)
 	}
 }

@@ -27,13 +27,13 @@ type tool struct {
 	server, name       string
 	serverWords, words []string        // words of server and name
 	in                 input           // all arguments, including nested ones
-	raw                string          // all arguments as JSON
-	text               string          // server, name and the arguments that name something
-	followed           bool            // an argument says what happens, so the name does not matter
-	accounts           []string        // arguments that are nothing but a valid account number
+	rawJSON            string          // all arguments as JSON
+	subject            string          // server, name and the arguments that name something
+	hasExplicitAction  bool            // an argument has SQL or a command, which outweighs the name
+	accountKeys        []string        // arguments that contain only valid account numbers
 	stated             []string        // see [tool.languages]
-	declared           bool            // a declaration says what the tool does
-	programs           map[string]bool // the texts that were read as code
+	isDeclared         bool            // a declaration says what the tool does
+	seenCode           map[string]bool // the texts that were read as code
 }
 
 // nameHas reports whether the tool's name has one of the words.
@@ -42,16 +42,17 @@ func (t *tool) nameHas(words ...string) bool { return match.Any(t.words, words..
 // serverHas reports whether the name of the tool's server has one of the words.
 func (t *tool) serverHas(words ...string) bool { return match.Any(t.serverWords, words...) }
 
+// anyNameHas reports whether the name of the tool or of its server has one of the words.
 func (t *tool) anyNameHas(words ...string) bool { return t.nameHas(words...) || t.serverHas(words...) }
 
-// serverIn is like [tool.serverHas], for a list of words such as [stores].
+// serverIn is like [tool.serverHas], for a space-separated list such as [storageServers].
 func (t *tool) serverIn(list string) bool { return t.serverHas(strings.Fields(list)...) }
 
 var remoteTools = lexicon.List("remote-tools")
 
-// followUnknown examines a tool that the guard does not know. Without guess, a declaration says what the tool does,
-// and its name does not.
-func followUnknown(sh *shell.Shell, server, name string, in input, declared string, guess bool) {
+// followUnknown reports the effects of an unknown tool, based on its arguments and its name. declaredVerb is what its
+// declaration says that it does, or "". If useName is false, only the arguments count.
+func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb string, useName bool) {
 	b, err := json.Marshal(in)
 	if err != nil {
 		return
@@ -64,49 +65,50 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declared stri
 		serverWords: act.Words(strings.ReplaceAll(server, "k8s", "kube")),
 		words:       act.Words(name),
 		in:          input{},
-		raw:         string(b),
+		rawJSON:     string(b),
 	}
 
 	if !t.in.collect("", map[string]any(in), 0) {
 		sh.ReportUnfollowed("the JSON in its arguments is too deeply nested")
 	}
-	t.declared = declared != ""
-	t.text = server + " " + name + " " + t.places()
+	t.isDeclared = declaredVerb != ""
+	t.subject = server + " " + name + " " + t.placeArguments()
 	sh.Remote = t.anyNameHas(remoteTools...) || t.serverHas("remote")
 	defer t.touchHosts(len(sh.Findings))
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		sh.Spend(len(key) + work.ItemCost*len(t.words))
-		t.argument(key)
+		t.followArgument(key)
 	}
 
-	sh.Name(name + " " + t.places())
-	t.files()
-	t.git()
+	sh.SetPart(name + " " + t.placeArguments())
+	t.followDeleteOrMove()
+	t.followGitTool()
 	t.touchTargets()
-	if !guess {
-		t.forgetName()
+	if !useName {
+		t.ignoreName()
 	}
 
-	// A tool that deletes or stops something may ignore a harmless statement.
-	if !t.followed || isWord(act.Parse(t.name).Verb, "end reset withdraw") {
-		t.operation()
+	// An explicit statement or command normally says all that the tool does. But a tool that is named for deleting,
+	// resetting or stopping something may ignore a harmless one.
+	if !t.hasExplicitAction || inList(act.Parse(t.name).Verb, "end reset withdraw") {
+		t.reportOperation()
 	}
 
-	sh.Scans(t.raw)
-	t.outward()
-	t.sendsAccounts(declared)
+	sh.ChargeScan(t.rawJSON)
+	t.reportOutwardEffects()
+	t.reportAccounts(declaredVerb)
 }
 
-// collect gathers the values of nested objects by their keys. depth is the number of JSON texts around the value.
-// It returns false if a limit hides a value.
+// collect flattens a value into in: it adds every nested string, number and boolean under its innermost key. It also
+// decodes JSON inside strings, and depth counts those levels. It returns false if the depth limit hides a value.
 func (in input) collect(key string, value any, depth int) (complete bool) {
 	complete = true
 	switch v := value.(type) {
 	case string:
 		all, _ := in[key].([]any)
 		in[key] = append(all, v)
-		if inner := decoded(key, v); inner != nil {
+		if inner := decodeEmbeddedJSON(key, v); inner != nil {
 			return depth < decodedDepthMax && in.collect(key, inner, depth+1)
 		}
 	case bool, float64:
@@ -126,9 +128,9 @@ func (in input) collect(key string, value any, depth int) (complete bool) {
 	return complete
 }
 
-// argument examines one argument. Its key says whether it is a statement, a command, a program, an address or text.
-// Under any other key, the value itself may look like a statement or a command.
-func (t *tool) argument(key string) {
+// followArgument follows one argument as SQL, a command, code, a URL or a path, depending on its key. If the key says
+// nothing, the value's content decides.
+func (t *tool) followArgument(key string) {
 	const (
 		codeKeys = "code function expression javascript source cellsource sourcecode pythoncode jscode"
 		pathKeys = `path paths file files filename filepath uri localpath absolutepath targetfile location attachment
@@ -140,40 +142,41 @@ func (t *tool) argument(key string) {
 		return
 	}
 
-	kind := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key))
+	name := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key))
 	switch {
-	case t.takesSQL(kind) && !t.isQuestion(values):
-		t.followed = true
-		t.eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })
-		t.eachAndAll(values, "\n", t.possibleCode)
-	case kind == "argv" || kind == "args" || kind == "arguments":
-		t.commandWords(key, values)
-	case kind == "script" && t.nameHas("evaluate"):
-		t.eachAndAll(values, "\n", t.program)
-	case kind == "text" && t.nameHas("type") && strings.HasSuffix(values[0], "\n"):
+	case t.takesSQL(name) && !t.isQuestion(values):
+		t.hasExplicitAction = true
+		t.followJoinedAndEach(values, ";\n", func(text string) { t.followStatements("psql", text) })
+		t.followJoinedAndEach(values, "\n", t.followPossibleCode)
+	case name == "argv" || name == "args" || name == "arguments":
+		t.followCommandWords(key, values)
+	case name == "script" && t.nameHas("evaluate"):
+		t.followJoinedAndEach(values, "\n", t.followCode)
+	case name == "text" && t.nameHas("type") && strings.HasSuffix(values[0], "\n"):
 		// The tool may type this line into a terminal.
 		t.ReportShown(t.Script(values[0], ""))
-	case kind == "forward" || kind == "forwardto":
+	case name == "forward" || name == "forwardto":
 		// The tool forwards all mail to somebody.
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
-	case t.takesCommand(kind) && isWord(kind, "script input") && t.statesCode():
-		t.eachAndAll(values, "\n", t.program)
-		t.eachAndAll(values, "\n", t.possibleScript)
-	case t.takesCommand(kind):
-		t.eachAndAll(values, "\n", t.command)
-		t.eachAndAll(values, "\n", t.possibleCode)
-	case kind == "url":
+	case t.takesCommand(name) && inList(name, "script input") && t.statesCode():
+		// The script is in the stated language, but the tool may run it in a shell anyway.
+		t.followJoinedAndEach(values, "\n", t.followCode)
+		t.followJoinedAndEach(values, "\n", t.followPossibleScript)
+	case t.takesCommand(name):
+		t.followJoinedAndEach(values, "\n", t.followCommand)
+		t.followJoinedAndEach(values, "\n", t.followPossibleCode)
+	case name == "url":
 		for _, address := range values {
-			t.request(address)
+			t.followRequest(address)
 		}
-	case isWord(kind, codeKeys) && !strings.HasPrefix(values[0], "/"):
-		t.eachAndAll(values, "\n", t.program)
-		t.resembles(key, values)
-	case isWord(kind, pathKeys):
-		t.path(values)
+	case inList(name, codeKeys) && !strings.HasPrefix(values[0], "/"):
+		t.followJoinedAndEach(values, "\n", t.followCode)
+		t.followByContent(key, values)
+	case inList(name, pathKeys):
+		t.followPaths(values)
 	default:
-		t.resembles(key, values)
-		t.discloses(key, values)
+		t.followByContent(key, values)
+		t.reportDisclosure(key, values)
 	}
 }
 
@@ -181,7 +184,7 @@ var sqlTools = lexicon.List("sql-tools")
 
 // takesSQL reports whether both an argument's key and the tool's name suggest a statement for a database.
 func (t *tool) takesSQL(key string) bool {
-	isQuery := isWord(key, "query queries statement statements migration") && !t.searches()
+	isQuery := inList(key, "query queries statement statements migration") && !t.isSearch()
 	if !isQuery && !strings.Contains(key, "sql") {
 		return false
 	}
@@ -190,12 +193,12 @@ func (t *tool) takesSQL(key string) bool {
 
 // takesCommand reports whether both an argument's key and the tool's name suggest a command.
 func (t *tool) takesCommand(key string) bool {
-	namesCommand := strings.HasSuffix(key, "command") || isWord(key, "cmd commands line script input keys shell chars")
-	return namesCommand && t.anyNameHas(strings.Fields(runners)...)
+	namesCommand := strings.HasSuffix(key, "command") || inList(key, "cmd commands line script input keys shell chars")
+	return namesCommand && t.anyNameHas(strings.Fields(runnerWords)...)
 }
 
-// commandWords examines an argument with the words of a command, which may lack the name of the server's program.
-func (t *tool) commandWords(key string, words []string) {
+// followCommandWords follows an argument such as argv, which has the words of one command.
+func (t *tool) followCommandWords(key string, words []string) {
 	if len(words) == 1 {
 		words = strings.Fields(words[0])
 	}
@@ -203,44 +206,48 @@ func (t *tool) commandWords(key string, words []string) {
 		return
 	}
 
-	t.possibleCode(t.in.text(key))
+	t.followPossibleCode(t.in.text(key))
 	t.words = append(t.words, act.Words(words[0])...)
-	if cli := t.cli(); cli != "" && cli != words[0] {
+
+	// A server that wraps a program such as kubectl may get only that program's arguments.
+	if cli := t.wrappedCLI(); cli != "" && cli != words[0] {
 		words = append([]string{cli}, words...)
 	}
 	t.ReportShown(t.Command(words, ""))
 }
 
-// discloses reports credentials and personal numbers in an argument. It leaves bare account numbers to
-// [tool.sendsAccounts].
-func (t *tool) discloses(key string, values []string) {
+// reportDisclosure reports that an argument sends a credential or a personal ID to the tool's server.
+func (t *tool) reportDisclosure(key string, values []string) {
 	text := strings.Join(values, "\n")
 	isNoAccount := func(value string) bool { return !act.IsAccount(value) }
 	switch {
 	case t.HasCredential(text):
-		t.Name(t.name)
+		t.SetPart(t.name)
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
-	case !secret.HasPersonalID(text):
+	case !secret.HasPersonalID(text): // nothing sensitive
 	case isProse(key) || slices.ContainsFunc(values, isNoAccount):
-		t.Name(t.name)
+		t.SetPart(t.name)
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 	default:
-		t.accounts = append(t.accounts, key)
+		// The values are bare account numbers, which [tool.reportAccounts] evaluates by their purpose.
+		t.accountKeys = append(t.accountKeys, key)
 	}
 }
 
-// sendsAccounts evaluates the account numbers in a call by their purpose. A payment needs them, and has a rule of its
-// own. Another tool may need one, so a person decides. In an argument that is not for accounts, it is personal data.
-func (t *tool) sendsAccounts(declared string) {
-	pays := declared == "pays" ||
+// reportAccounts reports the arguments with bare account numbers that [tool.reportDisclosure] has collected.
+func (t *tool) reportAccounts(declaredVerb string) {
+	// A payment needs account numbers, and has a rule of its own.
+	pays := declaredVerb == "pays" ||
 		slices.ContainsFunc(t.Findings, func(f shell.Finding) bool { return f.What == effect.Money })
 	if pays {
 		return
 	}
 
-	t.Name(t.name)
-	for _, key := range t.accounts {
-		if act.ForAccount(key) {
+	t.SetPart(t.name)
+	for _, key := range t.accountKeys {
+		// Another tool may need an account number too, so a person decides. In an argument that is not meant for one,
+		// it is personal data.
+		if act.IsAccountArgument(key) {
 			report(t.Shell, effect.Send, effect.Data, effect.Remote, true, t.server)
 		} else {
 			report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
@@ -248,15 +255,17 @@ func (t *tool) sendsAccounts(declared string) {
 	}
 }
 
-// isQuestion reports whether the values of an argument are one sentence, and not a statement for a database.
+// isQuestion reports whether an argument is a single English sentence rather than SQL. That is never assumed for a tool
+// that is named after a database.
 func (t *tool) isQuestion(values []string) bool {
 	forDatabase := strings.Contains(strings.ToLower(t.server+t.name), "sql") ||
 		t.serverHas("postgres", "db", "database")
 	return !forDatabase && len(values) == 1 && sql.IsProse(values[0])
 }
 
-// eachAndAll examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
-func (t *tool) eachAndAll(values []string, separator string, examine func(string)) {
+// followJoinedAndEach calls examine with the joined values, and then with each value by itself. Joined, one value could
+// turn the next into a comment.
+func (t *tool) followJoinedAndEach(values []string, separator string, examine func(string)) {
 	examine(t.Join(values, separator))
 	if len(values) > 1 {
 		for _, v := range values {
@@ -265,8 +274,8 @@ func (t *tool) eachAndAll(values []string, separator string, examine func(string
 	}
 }
 
-// runners lists words in the names of tools that run their argument.
-var runners = lexicon.Text("runners")
+// runnerWords lists words in the names of tools that run their argument.
+var runnerWords = lexicon.Text("runners")
 
 // changingSQL matches a text with a whole statement that changes a database. "Drop table support" is not one.
 var changingSQL = sync.OnceValue(func() *regexp.Regexp {
@@ -279,14 +288,15 @@ var changingSQL = sync.OnceValue(func() *regexp.Regexp {
 
 var runningVerbs = lexicon.List("running-verbs")
 
-// resembles examines values that look like a statement or a command, unless the tool only searches for them or stores
-// them as text.
-func (t *tool) resembles(key string, values []string) {
+// followByContent follows the values of an argument that look like SQL, a MongoDB call, a GraphQL mutation, a shell
+// command or code.
+func (t *tool) followByContent(key string, values []string) {
 	runs := t.nameHas(runningVerbs...)
-	runsText := runs && isWord(key, "text body content")
+	runsText := runs && inList(key, "text body content")
 	forPeople := isProse(key) && !runsText
-	onlyStores := !runs && t.nameHas(strings.Fields(editors)...)
-	if t.searches() || forPeople || onlyStores {
+	onlyStores := !runs && t.nameHas(strings.Fields(editorWords)...)
+	// Text that the tool only searches for, shows to people or stores is not executed.
+	if t.isSearch() || forPeople || onlyStores {
 		return
 	}
 	if len(values) > 1 && !strings.Contains(values[0], " ") { // the words of one command
@@ -297,15 +307,15 @@ func (t *tool) resembles(key string, values []string) {
 		lines := slices.DeleteFunc(strings.Split(v, "\n"), func(l string) bool { return match.HasPrefix(l, "--", "#") })
 		switch words := strings.Fields(strings.Join(lines, " ")); {
 		case changingSQL().MatchString(strings.Join(words, " ")) && !t.isQuestion(values):
-			t.statements("psql", v)
+			t.followStatements("psql", v)
 		case strings.HasPrefix(v, "db.") && strings.Contains(v, "("):
-			t.statements("mongosh", v)
+			t.followStatements("mongosh", v)
 		case strings.HasPrefix(v, "mutation") && strings.Contains(v, "{"): // GraphQL
-			t.Like("curl", "https://"+t.server+"/graphql", "-d", v)
-		case programs.IsCommand(words) && (runs || !isWord(key, "q query")):
-			run(t.Shell, input{"command": v}, false)
+			t.FollowAs("curl", "https://"+t.server+"/graphql", "-d", v)
+		case programs.IsCommand(words) && (runs || !inList(key, "q query")):
+			followShellCommand(t.Shell, input{"command": v}, false)
 		default:
-			t.possibleCode(v)
+			t.followPossibleCode(v)
 		}
 	}
 }
@@ -322,8 +332,8 @@ var codeStart = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(comments + `(` + keyword + `|` + call + `)`)
 })
 
-// possibleCode examines a value that looks like a program, whatever its argument is called.
-func (t *tool) possibleCode(text string) {
+// followPossibleCode examines a value that looks like a program, whatever its argument is called.
+func (t *tool) followPossibleCode(text string) {
 	t.Spend(len(text))
 
 	languages := t.languages()
@@ -336,28 +346,30 @@ func (t *tool) possibleCode(text string) {
 	}
 
 	if codeStart().MatchString(text) {
-		t.Name(t.name + " " + text)
-		t.readCode(text, languages)
+		t.SetPart(t.name + " " + text)
+		t.followInLanguages(text, languages)
 	}
 }
 
-// editors lists words in the names of tools that only keep text.
-var editors = lexicon.Text("editors")
+// editorWords lists words in the names of tools that only keep text.
+var editorWords = lexicon.Text("editors")
 
 var searchingVerbs = lexicon.List("searching-verbs")
 
-func (t *tool) searches() bool {
+// isSearch reports whether the tool's name says that it searches, and not that it executes a query.
+func (t *tool) isSearch() bool {
 	if t.nameHas("sql", "execute", "run") {
 		return false
 	}
 	return t.nameHas(searchingVerbs...)
 }
 
-// statements examines a text as if the client of a database got it.
-func (t *tool) statements(client, text string) {
-	t.Spend(len(t.text))
+// followStatements follows a text as if it were passed to a database client such as psql. The names of the server and
+// the tool stand in for the database's name.
+func (t *tool) followStatements(client, text string) {
+	t.Spend(len(t.subject))
 
-	t.ReportShown(t.Like(client, t.server+" "+t.name, "-c", text))
+	t.ReportShown(t.FollowAs(client, t.server+" "+t.name, "-c", text))
 }
 
 // clis lists programs, each followed by the words in the names of the MCP servers that run it.
@@ -373,8 +385,9 @@ var clis = [...][]string{
 	{"git", "git"},
 }
 
-// cli returns the program that the server runs, such as kubectl.
-func (t *tool) cli() string {
+// wrappedCLI returns the program that the tool wraps, such as kubectl, based on its name or its server's. It returns ""
+// if there is none.
+func (t *tool) wrappedCLI() string {
 	for _, c := range clis {
 		if t.serverHas(c[1:]...) || match.In(c[0], t.words...) {
 			return c[0]
@@ -383,19 +396,19 @@ func (t *tool) cli() string {
 	return ""
 }
 
-// command examines an argument that the tool runs.
-func (t *tool) command(text string) {
-	t.Spend(len(t.text))
+// followCommand follows an argument that the tool runs as a command.
+func (t *tool) followCommand(text string) {
+	t.Spend(len(t.subject))
 
 	// The command may be one for a database.
 	start, _, _ := strings.Cut(text, ";")
 	if changingSQL().MatchString(strings.Join(strings.Fields(start), " ")) {
-		t.statements("psql", text)
+		t.followStatements("psql", text)
 	}
 
 	// A server for a program such as kubectl may get only the verb here, and the rest in other arguments.
 	first, _, _ := strings.Cut(text, "\n")
-	cli := t.cli()
+	cli := t.wrappedCLI()
 	lacksProgram := cli != "" && !strings.HasPrefix(text, cli+" ") && !t.serverHas("exec")
 	if lacksProgram && act.Parse(first).Verb != "" {
 		kinds := strings.Join(t.in.list("resourceType", "resource_type"), " ")
@@ -409,13 +422,14 @@ func (t *tool) command(text string) {
 		}
 	}
 
-	t.followed = true
-	run(t.Shell, input{"command": text}, false)
+	t.hasExplicitAction = true
+	followShellCommand(t.Shell, input{"command": text}, false)
 }
 
-// request examines an address that a tool opens, or a request that it sends.
-func (t *tool) request(address string) {
-	t.Spend(len(t.raw))
+// followRequest follows a URL argument as the equivalent curl command, with the method and body from the other
+// arguments.
+func (t *tool) followRequest(address string) {
+	t.Spend(len(t.rawJSON))
 
 	words := []string{"curl", address}
 	if method := t.in.text("method", "http_method"); method != "" {
@@ -427,16 +441,17 @@ func (t *tool) request(address string) {
 	if t.HasCredential(address) {
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
-	t.ReportShown(t.Like(words...))
+	t.ReportShown(t.FollowAs(words...))
 }
 
-// program examines code. It reports code that sends cookies or local storage of a web page.
-func (t *tool) program(text string) {
+// followCode follows an argument that the tool runs as a program, in each language that the call states.
+func (t *tool) followCode(text string) {
 	if strings.HasPrefix(text, "!") { // a notebook cell that runs a shell command
 		t.ReportShown(t.Script(text[1:], ""))
 		return
 	}
 
+	// Browser code that reads cookies or local storage and makes a request may leak them.
 	readsStorage := match.Contains(text, "document.cookie", "localStorage")
 	if readsStorage && match.Contains(text, "fetch(", "sendBeacon", ".open(") {
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
@@ -444,21 +459,21 @@ func (t *tool) program(text string) {
 
 	languages := t.languages()
 	if slices.Contains(languages, shellLanguage) {
-		t.followed = true
-		run(t.Shell, input{"command": text}, false)
+		t.hasExplicitAction = true
+		followShellCommand(t.Shell, input{"command": text}, false)
 	}
 	if t.statesCode() || len(languages) == 0 {
-		t.Name(t.name + " " + text)
-		t.readCode(text, languages)
+		t.SetPart(t.name + " " + text)
+		t.followInLanguages(text, languages)
 		t.ReportAbout(effect.UnknownProgram(), "") // code can do more than the guard finds
 	}
 }
 
-// path examines the files in an argument. The tool's name says whether it sends, reads or writes them.
-func (t *tool) path(paths []string) {
+// followPaths reports that the tool sends, reads or writes the files in a path argument. Its name says which.
+func (t *tool) followPaths(paths []string) {
 	if t.nameHas("upload", "attach", "send", "share", "drop") && !t.nameHas("get", "list") {
 		for _, p := range paths {
-			t.Like("scp", p, "server:")
+			t.FollowAs("scp", p, "server:")
 		}
 		return
 	}
@@ -466,52 +481,52 @@ func (t *tool) path(paths []string) {
 	if t.nameHas("info", "stat", "exists", "metadata") && !t.nameHas("read") { // shows no content
 		return
 	}
-	if reads(t.words) || t.nameHas("load", "cat") {
+	if hasReadingVerb(t.words) || t.nameHas("load", "cat") {
 		for _, p := range paths {
 			t.ReportShown(t.Read(p))
 		}
 	} else if content := t.in.text(contentNames...); content != "" {
-		write(t.Shell, paths[0], content)
+		followWrite(t.Shell, paths[0], content)
 	}
 }
 
 var readingVerbs = append(lexicon.List("reading-verbs"), lexicon.List("showing-verbs")...)
 
-func reads(words []string) bool {
+func hasReadingVerb(words []string) bool {
 	return match.Any(words, readingVerbs...)
 }
 
 var fileNouns = lexicon.List("file-nouns")
 
-// files examines tools that delete or move files.
-func (t *tool) files() {
-	// The files of a store are not on this machine, and [tool.operation] judges them.
-	if t.serverIn(stores) {
+// followDeleteOrMove follows a tool that deletes or moves local files as the equivalent rm or mv command.
+func (t *tool) followDeleteOrMove() {
+	// The files of a storage service are not on this machine. [tool.reportOperation] classifies those calls.
+	if t.serverIn(storageServers) {
 		return
 	}
 
 	path := t.in.text(append([]string{"target", "target_file", "source", "src"}, pathNames...)...)
 	aboutFiles := t.anyNameHas(fileNouns...)
 	switch o := act.Parse(t.name); {
-	case path == "" || !aboutFiles || strings.Contains(path, "://"):
+	case path == "" || !aboutFiles || strings.Contains(path, "://"): // no local file
 	case o.Verb == "end" && (!t.nameHas("file", "files") || t.in["recursive"] == true):
-		t.Like("rm", "-r", path)
+		t.FollowAs("rm", "-r", path)
 	case o.Verb == "end":
-		t.Like("rm", path)
+		t.FollowAs("rm", path)
 	case t.nameHas("move", "rename"):
-		t.Like("mv", path, t.in.text("destination", "dest", "target", "new_path", "to"))
+		t.FollowAs("mv", path, t.in.text("destination", "dest", "target", "new_path", "to"))
 	}
 }
 
 // touchTargets records the files, hosts and branches in the arguments, for labels. Unless its name says that it reads,
 // the tool may change them.
 func (t *tool) touchTargets() {
-	for _, url := range urlsIn(t.named()) {
+	for _, url := range urlsIn(t.shortArguments()) {
 		t.TouchHost(url)
 	}
 
 	does := effect.Write
-	if reads(t.words) || act.Parse(t.name).Verb == "read" {
+	if hasReadingVerb(t.words) || act.Parse(t.name).Verb == "read" {
 		does = effect.Read
 	}
 
@@ -541,7 +556,7 @@ func (t *tool) touchTargets() {
 
 var fileKeys = lexicon.List("file-keys")
 
-// touchFiles records the values of an argument whose key says that they are files or folders.
+// touchFiles records the values of an argument whose key says that they are files or directories.
 func (t *tool) touchFiles(key string, does effect.Verb) {
 	words := act.Words(key)
 	if match.Any(words, "output", "out", "destination", "dest") { // also of a tool that reads something else
@@ -555,7 +570,7 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 			t.TouchFile(does, name, false)
 		case match.Any(words, "dir", "directory", "folder") && !match.Any(words, "working", "work"):
 			t.TouchFile(does, t.Abs(name, t.Dir)+"/"+mark.New(mark.Some, ""), false)
-		case isWord(key, "source src") && !strings.Contains(name, "\n"):
+		case inList(key, "source src") && !strings.Contains(name, "\n"):
 			t.TouchOperand(effect.Read, name)
 		}
 	}
@@ -563,8 +578,9 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 
 var hostKeys = lexicon.List("host-keys")
 
-// touchHosts records the hosts in the arguments, and gives them to the tool's effects, which begin at the index before.
-func (t *tool) touchHosts(before int) {
+// touchHosts records the hosts that the arguments name, and adds them to the tool's findings, which begin at the index
+// firstFinding.
+func (t *tool) touchHosts(firstFinding int) {
 	var hosts []string
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		if match.Any(act.Words(key), hostKeys...) {
@@ -575,12 +591,12 @@ func (t *tool) touchHosts(before int) {
 	for _, host := range hosts {
 		t.TouchHost(host)
 	}
-	t.Locate(before, hosts)
+	t.AddAddresses(firstFinding, hosts)
 }
 
-// git examines a tool that is named after a command of git.
-func (t *tool) git() {
-	if !isWord(t.name, "git_add git_reset git_push git_clean") {
+// followGitTool follows a tool such as git_push as the equivalent git command.
+func (t *tool) followGitTool() {
+	if !inList(t.name, "git_add git_reset git_push git_clean") {
 		return
 	}
 
@@ -594,10 +610,11 @@ func (t *tool) git() {
 	if branch := t.in.text("branch"); branch != "" {
 		words = append(words, "origin", branch)
 	}
-	t.Like(words...)
+	t.FollowAs(words...)
 }
 
-func isWord(word, list string) bool {
+// inList reports whether a space-separated list contains a word.
+func inList(word, list string) bool {
 	// The first test spares most words the splitting of the list.
 	return strings.Contains(list, word) && slices.Contains(strings.Fields(list), word)
 }
