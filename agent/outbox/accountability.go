@@ -22,8 +22,8 @@ func (o *Outbox) breakerPath(agentID string) string {
 	return o.settings.Path(dirAdmissions, homefile.KeyOf(agentID)+".breaker")
 }
 
-// noteBreaker stores when an open breaker closes. After an error, the next receipt says it again.
-func (o *Outbox) noteBreaker(agentID string, status *outcome.AgentStatus) {
+// storeBreaker stores when an open breaker closes. After an error, the next receipt says it again.
+func (o *Outbox) storeBreaker(agentID string, status *outcome.AgentStatus) {
 	if status.Breaker == outcome.BreakerOpen {
 		_ = homefile.WriteJSON(o.breakerPath(agentID), status.Closes.Time(), false)
 	} else {
@@ -56,7 +56,7 @@ func (o *Outbox) RefreshBreaker(ctx context.Context, agentID string) {
 		return
 	}
 	if _, offline := o.readPauses(agentID); !offline {
-		o.askAdmission(ctx, agentID)
+		o.fetchAdmission(ctx, agentID)
 	}
 }
 
@@ -75,9 +75,9 @@ func (o *Outbox) Attended(ctx context.Context, agentID string) bool {
 	}
 
 	if o.settings.Refreshed().IsZero() {
-		o.refreshBriefly(ctx)
+		o.refreshRulesWithTimeout(ctx)
 	}
-	return o.askAdmission(ctx, agentID).Attended
+	return o.fetchAdmission(ctx, agentID).Attended
 }
 
 // isUnattended is the opposite of [Outbox.Attended], but also false without a response.
@@ -86,7 +86,7 @@ func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
 		return false
 	}
 
-	known := o.askAdmission(ctx, agentID)
+	known := o.fetchAdmission(ctx, agentID)
 	return known.Who != nil && !known.Attended
 }
 
@@ -98,9 +98,9 @@ func isLate(item *store.Item) bool {
 	return err == nil && time.Since(at) > lateAfter
 }
 
-// excuseIfLate returns the step of an item. An old denial becomes a record that costs no reputation. The region counts
+// downgradeLateDenial returns the step of an item. An old denial becomes a record that costs no reputation. The region counts
 // a violation when it arrives, so the denials of several days offline would look like one burst.
-func excuseIfLate(item *store.Item) store.Step {
+func downgradeLateDenial(item *store.Item) store.Step {
 	if item.Kind != store.ItemDenied || !isLate(item) {
 		return item.Step
 	}

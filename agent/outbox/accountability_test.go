@@ -9,11 +9,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestExcuseIfLate_RecordsDenialWithoutViolation(t *testing.T) {
+func TestDowngradeLateDenial_RecordsDenialWithoutViolation(t *testing.T) {
 	data := StepData{To: StateComputing, Tool: "Bash", Meta: wire.CallMeta{Verdict: wire.VerdictDenied, Rule: "mine"}}
 	for age, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
 		item := &store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Now().Add(-age)), Step: data.Step()}
-		for _, step := range []store.Step{excuseIfLate(item), standIn(item)} {
+		for _, step := range []store.Step{downgradeLateDenial(item), standInStep(item)} {
 			counts := step.To == StateComputing || bytes.Contains(step.Data, []byte(`"verdict":"denied"`))
 			if counts != want || !bytes.Contains(step.Data, []byte(`"rule":"mine"`)) {
 				t.Errorf("after %v, the step is %s; want its rule, and a violation: %v", age, step.Data, want)

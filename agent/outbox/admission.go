@@ -24,7 +24,7 @@ import (
 // takes its record. Two things end that expectation:
 //
 //   - The region says that the agent is revoked or unknown. A call asks, if the last answer is too old.
-//   - The region has refused a record for a reason that does not go away by itself; see settle.go.
+//   - The region has refused a record for a reason that does not go away by itself; see results.go.
 //
 // A region that does not answer changes nothing: an admitted agent works offline, and a refused one stays refused.
 
@@ -48,8 +48,8 @@ type admission struct {
 
 	Attended bool `json:"attended,omitempty"` // the region checks each click, so this needs no seal
 
-	Who  *effect.Who `json:"who,omitempty"`
-	Seal string      `json:"seal,omitempty"` // of Who; see [Outbox.seal]
+	Who    *effect.Who `json:"who,omitempty"`
+	WhoMAC string      `json:"seal,omitempty"` // of Who; see [Outbox.identityMAC]
 }
 
 // CheckAdmitted returns an error if the region takes no record of an agent until a person does something.
@@ -63,21 +63,21 @@ func (o *Outbox) CheckAdmitted(ctx context.Context, agentID string) error {
 	known := o.lastAdmission(agentID)
 
 	// A refused agent asks each time, so that it works as soon as an operator has helped.
-	if known.problem(own) != "" {
-		known = o.askAgain(ctx, agentID)
+	if known.denialReason(own) != "" {
+		known = o.recheckAdmission(ctx, agentID)
 	} else if isExpired(known.Asked) && !offline {
-		known = o.askAdmission(ctx, agentID)
+		known = o.fetchAdmission(ctx, agentID)
 	}
 
-	if problem := known.problem(own); problem != "" {
+	if problem := known.denialReason(own); problem != "" {
 		return errors.New(problem)
 	}
 	return nil
 }
 
 // isExpired reports whether an answer is too old, or the clock was set back since.
-func isExpired(asked time.Time) bool {
-	age := time.Since(asked)
+func isExpired(requestedAt time.Time) bool {
+	age := time.Since(requestedAt)
 	return age < 0 || age > admissionTTL
 }
 
@@ -91,8 +91,8 @@ func (o *Outbox) readPauses(agentID string) (own store.Pause, offline bool) {
 	return pauses[agentID], -attemptTimeout < untilRetry && untilRetry <= pauseUnreachableMax
 }
 
-// problem returns why the calls of an agent are denied, or "". own is the pause of the agent's records.
-func (a *admission) problem(own store.Pause) string {
+// denialReason returns why the calls of an agent are denied, or "". own is the pause of the agent's records.
+func (a *admission) denialReason(own store.Pause) string {
 	if a.Problem == "" && own.Denies && own.Terms == a.Terms {
 		return own.Problem
 	}
@@ -115,28 +115,28 @@ func (o *Outbox) lastAdmission(agentID string) admission {
 	return known
 }
 
-// forgetRefusal deletes an answer that the region has contradicted, by taking a record of the agent.
-func (o *Outbox) forgetRefusal(agentID string) {
+// clearRefusal deletes an answer that the region has contradicted, by taking a record of the agent.
+func (o *Outbox) clearRefusal(agentID string) {
 	if o.lastAdmission(agentID).Problem != "" {
 		_ = os.Remove(o.admissionPath(agentID)) // the agent's next call asks in any case
 	}
 }
 
-// askAgain is [Outbox.askAdmission] for a refused agent. A new constitution may have ended the refusal.
-func (o *Outbox) askAgain(ctx context.Context, agentID string) admission {
-	o.refreshBriefly(ctx)
-	return o.askAdmission(ctx, agentID)
+// recheckAdmission is [Outbox.fetchAdmission] for a refused agent. A new constitution may have ended the refusal.
+func (o *Outbox) recheckAdmission(ctx context.Context, agentID string) admission {
+	o.refreshRulesWithTimeout(ctx)
+	return o.fetchAdmission(ctx, agentID)
 }
 
-// refreshBriefly reads the rules while a call waits.
-func (o *Outbox) refreshBriefly(ctx context.Context) {
+// refreshRulesWithTimeout reads the rules while a call waits.
+func (o *Outbox) refreshRulesWithTimeout(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
 	defer cancel()
 	_, _ = o.settings.Refresh(ctx) // the stored ones stay active
 }
 
-// askAdmission asks the region about an agent, and stores the answer. Without an answer, the last one stays.
-func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
+// fetchAdmission asks the region about an agent, and stores the answer. Without an answer, the last one stays.
+func (o *Outbox) fetchAdmission(ctx context.Context, agentID string) admission {
 	known := o.lastAdmission(agentID)
 	policy, _ := o.settings.PolicyOrDefault()
 	// Without a region in the policy, none has ever answered.
@@ -146,12 +146,12 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 
 	key, err := o.settings.Key(agentID)
 	if err != nil {
-		known.Problem = unusableKey(err).Error()
+		known.Problem = explainKeyError(err).Error()
 		return known
 	}
-	public := federation.Key(key.Public()).String()
+	publicKey := federation.Key(key.Public()).String()
 
-	registered, err := o.readRegistration(ctx, agentID)
+	registered, err := o.fetchRegistration(ctx, agentID)
 	// If the context has ended, the region has not had its time to answer.
 	if ctx.Err() != nil {
 		return known
@@ -159,34 +159,34 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 
 	if err == nil {
 		known.Attended = registered.Attended
-		known.Who = whoOf(agentID, public, &registered)
-		known.Seal = o.seal(agentID, known.Who)
+		known.Who = whoOf(agentID, publicKey, &registered)
+		known.WhoMAC = o.identityMAC(agentID, known.Who)
 	}
 
 	// No person has made such a registration, so it must not count as a change of the terms.
-	if registered.SelfRegistered && registered.Revoked == 0 && registered.PublicKey == public && !policy.Closed {
+	if registered.SelfRegistered && registered.Revoked == 0 && registered.PublicKey == publicKey && !policy.Closed {
 		registered = wire.Agent{}
 	}
 
-	shutOut := pci.CodeOf(err) == pci.RejectRoleViolation
-	terms := homefile.ShortDigest(homefile.Marshal([]any{policy.Document, public, registered, shutOut}))
+	isMachineRejected := pci.CodeOf(err) == pci.RejectRoleViolation
+	terms := homefile.ShortDigest(homefile.Marshal([]any{policy.Document, publicKey, registered, isMachineRejected}))
 	switch {
-	case shutOut:
-		known.Problem = format.Truncate(refusedRequest(err).Error(), store.ErrorMax)
+	case isMachineRejected:
+		known.Problem = format.Truncate(explainRefusal(err).Error(), store.ErrorMax)
 		known.Terms = terms
 	case errors.Is(err, errNotRegistered):
 		known.Problem = format.Truncate(err.Error(), store.ErrorMax)
 		known.Terms = terms
-	case lacksToken(err):
+	case isTokenError(err):
 		known.Problem = ""
 		known.Terms = terms
 	case err == nil:
-		known.Problem = o.registrationProblem(agentID, public, registered, policy)
+		known.Problem = o.registrationProblem(agentID, publicKey, registered, policy)
 		known.Terms = terms
 	}
 
 	known.Asked = time.Now()
-	o.identities.note(&known, err == nil)
+	o.identities.update(&known, err == nil)
 	isRefusal := known.Problem != ""
 
 	// The error is dropped, because without the file the next call asks again.
@@ -194,9 +194,9 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	return known
 }
 
-// readRegistration returns the region's registration of an agent. It is empty if there is none, and this
+// fetchRegistration returns the region's registration of an agent. It is empty if there is none, and this
 // machine may not make one.
-func (o *Outbox) readRegistration(ctx context.Context, agentID string) (wire.Agent, error) {
+func (o *Outbox) fetchRegistration(ctx context.Context, agentID string) (wire.Agent, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
 	defer cancel()
 
@@ -218,7 +218,7 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (wire.Age
 
 	lacksAgent := errors.Is(err, wire.ErrNotFound) || (err == nil && record.Inactive)
 	if lacksAgent && o.settings.TeamInvitation() != "" {
-		if err := o.register(ctx, region, agentID); err != nil {
+		if err := o.registerAgent(ctx, region, agentID); err != nil {
 			return wire.Agent{}, err
 		}
 		record, err = region.Agent(ctx, agentID)
@@ -231,13 +231,13 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (wire.Age
 		return wire.Agent{}, err
 	}
 
-	o.noteBreaker(agentID, &record.Conduct.AgentStatus)
+	o.storeBreaker(agentID, &record.Conduct.AgentStatus)
 	return record.Agent, nil
 }
 
 // registrationProblem says why a registration does not admit an agent with a public key, and what to do.
 // It returns "" if the agent is admitted.
-func (o *Outbox) registrationProblem(agentID, public string, registered wire.Agent, policy *settings.Policy) string {
+func (o *Outbox) registrationProblem(agentID, publicKey string, registered wire.Agent, policy *settings.Policy) string {
 	advice := "ask an operator for an invitation code from `bizra invite workstation`, then run `bizra up --team CODE`"
 	if o.settings.IsStandalone() {
 		advice = "ask an operator for a new invitation code from `bizra invite agent`"
@@ -245,7 +245,7 @@ func (o *Outbox) registrationProblem(agentID, public string, registered wire.Age
 		// The user is the operator of this region, or has set the hooks up by hand.
 		advice = "an operator must register a key that has never been revoked, " +
 			"using `bizra access register --owner OWNER " +
-			agentID + "=" + public + "`; to generate a new key, delete " + o.settings.KeyPath(agentID)
+			agentID + "=" + publicKey + "`; to generate a new key, delete " + o.settings.KeyPath(agentID)
 	}
 
 	unknown := registered.AgentID == ""
@@ -259,28 +259,28 @@ func (o *Outbox) registrationProblem(agentID, public string, registered wire.Age
 			agentID, policy.Region, advice)
 	case registered.Inactive:
 		return fmt.Sprintf("agent %s no longer has access to region %s: %s", agentID, policy.Region, advice)
-	case registered.PublicKey != public:
+	case registered.PublicKey != publicKey:
 		return fmt.Sprintf("agent %s is registered with a different key in region %s: %s",
 			agentID, policy.Region, advice)
 	}
 	return ""
 }
 
-// lacksToken reports whether a node has refused a request because of its token.
-func lacksToken(err error) bool {
-	problem, answered := errors.AsType[*wire.Problem](err)
-	return answered && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
+// isTokenError reports whether a node has refused a request because of its token.
+func isTokenError(err error) bool {
+	problem, isProblem := errors.AsType[*wire.Problem](err)
+	return isProblem && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
 }
 
-func unusableKey(err error) error {
+func explainKeyError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w: free up disk space", err)
 	}
 	return fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
 }
 
-// refusals returns why the calls of agents are denied, by agent_id. It does not ask the region.
-func (o *Outbox) refusals(pauses map[string]store.Pause) map[string]string {
+// denialReasons returns why the calls of agents are denied, by agent_id. It does not ask the region.
+func (o *Outbox) denialReasons(pauses map[string]store.Pause) map[string]string {
 	admissions := map[string]admission{}
 	for agentID := range pauses {
 		admissions[agentID] = admission{}
@@ -294,7 +294,7 @@ func (o *Outbox) refusals(pauses map[string]store.Pause) map[string]string {
 
 	problems := map[string]string{}
 	for agentID, known := range admissions {
-		if problem := known.problem(pauses[agentID]); problem != "" {
+		if problem := known.denialReason(pauses[agentID]); problem != "" {
 			problems[agentID] = problem
 		}
 	}

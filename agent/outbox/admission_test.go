@@ -31,8 +31,8 @@ func TestAdmission_ExplainsUnusableKey(t *testing.T) {
 	check.NoError(t, homefile.WriteJSON(o.settings.Path(settings.FilePolicy), rules, false),
 		homefile.WriteDurably(o.settings.KeyPath("bot"), []byte("damaged")))
 
-	if got := o.askAdmission(t.Context(), "bot").Problem; !strings.Contains(got, "restore the file from a backup") {
+	if got := o.fetchAdmission(t.Context(), "bot").Problem; !strings.Contains(got, "restore the file from a backup") {
 		t.Errorf("with a damaged key, the problem is %q, want the advice to restore it", got)
 	}
-	wantError(t, unusableKey(&fs.PathError{Err: syscall.ENOSPC}), "free up disk space")
+	wantError(t, explainKeyError(&fs.PathError{Err: syscall.ENOSPC}), "free up disk space")
 }

@@ -75,13 +75,13 @@ func (o *Outbox) forgetRegion(tx *store.Tx) error {
 	for _, session := range tx.ChainSessions() {
 		queue := newSessionQueue(session)
 		queue.restore(tx.Chain(session))
-		tx.PutChain(session, homefile.Encode(chainState{Begun: queue.Begun}))
+		tx.PutChain(session, homefile.Encode(chainState{Proofs: queue.Proofs}))
 	}
 	for agentID := range tx.Pauses() {
 		tx.PutPause(store.Pause{Agent: agentID})
 	}
 
-	o.identities.forget()
+	o.identities.clear()
 	if err := os.RemoveAll(o.settings.Path(dirAdmissions)); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 func TestMove_KeepsOnlyRefusalsOfStoredChain(t *testing.T) {
 	o := newOutbox(t)
 	begun := map[uint64][]store.Proof{7: {{}}}
-	stored := homefile.Encode(chainState{Tip: wire.Tip{Head: "old"}, Signer: "old", Tries: 2, Begun: begun})
+	stored := homefile.Encode(chainState{Tip: wire.Tip{Head: "old"}, Signer: "old", Tries: 2, Proofs: begun})
 	check.NoError(t, o.store.Update(t.Context(), func(tx *store.Tx) error {
 		tx.PutChain("s1", stored)
 		return nil
@@ -28,7 +28,7 @@ func TestMove_KeepsOnlyRefusalsOfStoredChain(t *testing.T) {
 		return nil
 	})
 	check.NoError(t, err, o.store.View(func(tx *store.Tx) { stored = tx.Chain("s1") }))
-	if want := homefile.Encode(chainState{Begun: begun}); !switched || !bytes.Equal(stored, want) {
+	if want := homefile.Encode(chainState{Proofs: begun}); !switched || !bytes.Equal(stored, want) {
 		t.Errorf("the settings were switched: %t, and the chain is %s; want true and %s", switched, stored, want)
 	}
 }

@@ -36,11 +36,11 @@ const storeTimeout = 10 * time.Second
 type Outbox struct {
 	settings *settings.Settings
 	store    *store.Store
-	*process
+	*processState
 }
 
-// process is the state that outlasts a change of the settings. Only tests set its exported fields.
-type process struct {
+// processState is the state that outlasts a change of the settings. Only tests set its exported fields.
+type processState struct {
 	SubmitTimeout    time.Duration // time that a hook may spend on submitting, if no service runs
 	AdmissionTimeout time.Duration
 	Served           atomic.Bool // this process runs [Outbox.Serve]
@@ -48,25 +48,25 @@ type process struct {
 	wake       chan struct{} // tells [Outbox.Serve] of new items
 	wakeLazily chan struct{} // see [Outbox.SubmitSoon]
 	refreshed  chan struct{} // see [Outbox.RulesRefreshed]
-	identities identities
+	identities identityCache
 	admissions homefile.Cache[admission]
 }
 
 // New returns the outbox in a store.
 func New(active *settings.Settings, records *store.Store) *Outbox {
-	return &Outbox{settings: active, store: records, process: &process{
-		SubmitTimeout:    hookDrainTimeout,
+	return &Outbox{settings: active, store: records, processState: &processState{
+		SubmitTimeout:    hookSubmitTimeout,
 		AdmissionTimeout: admissionTimeout,
 		wake:             make(chan struct{}, 1),
 		wakeLazily:       make(chan struct{}, 1),
 		refreshed:        make(chan struct{}, 1),
-		identities:       identities{byAgent: map[string]identity{}},
+		identities:       identityCache{byAgent: map[string]identity{}},
 	}}
 }
 
 // With returns the same outbox under other settings.
 func (o *Outbox) With(active *settings.Settings) *Outbox {
-	return &Outbox{settings: active, store: o.store, process: o.process}
+	return &Outbox{settings: active, store: o.store, processState: o.processState}
 }
 
 // Connect returns a client that tries each node of the region. The caller must close it.
@@ -82,7 +82,7 @@ func (o *Outbox) Add(tx *store.Tx, turn *store.Turn, item *store.Item) error {
 	}
 
 	if item.Session == "" {
-		if err := o.place(tx, turn, item); err != nil {
+		if err := o.assignSession(tx, turn, item); err != nil {
 			return err
 		}
 	}
@@ -95,18 +95,18 @@ func (o *Outbox) Add(tx *store.Tx, turn *store.Turn, item *store.Item) error {
 	return addItem(tx, item)
 }
 
-// place gives an item the session of its turn. It replaces a session whose budget is full, because the item's call has
+// assignSession gives an item the session of its turn. It replaces a session whose budget is full, because the item's call has
 // run and must be recorded.
-func (o *Outbox) place(tx *store.Tx, turn *store.Turn, item *store.Item) error {
-	tier, named := budget.ParseTier(item.Tier)
-	if !named {
+func (o *Outbox) assignSession(tx *store.Tx, turn *store.Turn, item *store.Item) error {
+	tier, isValidTier := budget.ParseTier(item.Tier)
+	if !isValidTier {
 		tier = budget.DefaultTier
 	}
 
 	isCall := item.Step.To == StateComputing && item.Kind != store.ItemDenied
 	isFull := isCall && turn.Ledger.Calls >= min(turn.Ledger.Tier, tier).Calls()
 	if isFull {
-		if err := addItem(tx, closingItem(turn.Agent, o.SessionOf(turn), nil)); err != nil {
+		if err := addItem(tx, newClosingItem(turn.Agent, o.SessionOf(turn), nil)); err != nil {
 			return err
 		}
 	}
@@ -139,13 +139,13 @@ func addItem(tx *store.Tx, item *store.Item) error {
 	item.Serial = tx.NextSerial(item.Agent)
 	if err := tx.AddItem(item); err != nil {
 		// The record is too long, but its call may have run.
-		item.Step = standIn(item)
+		item.Step = standInStep(item)
 		return tx.AddItem(item)
 	}
 	return nil
 }
 
-func closingItem(agentID, session string, turn *store.Turn) *store.Item {
+func newClosingItem(agentID, session string, turn *store.Turn) *store.Item {
 	return &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Step: ClosingStep(turn)}
 }
 
@@ -156,12 +156,12 @@ func (o *Outbox) EndTurn(tx *store.Tx, turn *store.Turn) error {
 		tx.PutTurn(turn)
 		return nil
 	}
-	return o.Add(tx, turn, closingItem(turn.Agent, o.SessionOf(turn), turn))
+	return o.Add(tx, turn, newClosingItem(turn.Agent, o.SessionOf(turn), turn))
 }
 
 // CloseSession adds an item that ends a session of [Outbox.SubmitStep]. The error may match [ErrFull].
 func (o *Outbox) CloseSession(tx *store.Tx, turn *store.Turn, agentID, session string) error {
-	return o.Add(tx, turn, closingItem(agentID, session, nil))
+	return o.Add(tx, turn, newClosingItem(agentID, session, nil))
 }
 
 // Len returns the number of items that wait.
@@ -173,7 +173,7 @@ func (o *Outbox) Len() (items int, err error) {
 // CheckRoom returns an error that matches [ErrFull] if the outbox takes no further item.
 func CheckRoom(tx *store.Tx) error {
 	if items := tx.CountItems(); items >= ItemsMax {
-		return fullOutbox(items)
+		return fullError(items)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func NotSubmitted(records int, cause error) error {
 	return fmt.Errorf("%s not submitted: %w", format.Count(records, "record is", "records are"), cause)
 }
 
-func fullOutbox(n int) error {
+func fullError(n int) error {
 	return fmt.Errorf("%w: %d records are waiting to be submitted: "+
 		"run `bizra status` to see why the region is not accepting them and how to fix it", ErrFull, n)
 }
@@ -227,7 +227,7 @@ func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step s
 	defer sub.region.Close()
 
 	item := &store.Item{Agent: agentID, Session: session, Step: step}
-	if err := sub.submit(ctx, &work{Item: item, unstored: true}); err != nil {
+	if err := sub.submitUnstored(ctx, &roundItem{Item: item, unstored: true}); err != nil {
 		return store.Proof{Session: item.Session}, err
 	}
 	return item.Proofs[0], nil

@@ -15,7 +15,7 @@ const (
 // Pace decides when a service turns to its region again. Its pauses are random and grow with each failure, because
 // thousands of machines may come back at once. The simulator's workstations use it too.
 type Pace struct {
-	missed, failed int // readings of the constitution and submissions that failed in a row
+	refreshFailures, submitFailures int // readings of the constitution and submissions that failed in a row
 }
 
 // SubmitConfig returns the settings of the client that submits records to some nodes.
@@ -25,17 +25,17 @@ func SubmitConfig(nodes int) client.Config {
 
 // Refreshed takes the result of reading the constitution, and returns the time until the next reading. back reports
 // that the region answers again, so that records need not wait any longer.
-func (p *Pace) Refreshed(err error) (wait time.Duration, back bool) {
-	back = err == nil && p.missed > 0
-	wait = backOff(&p.missed, err)
+func (p *Pace) Refreshed(err error) (wait time.Duration, backOnline bool) {
+	backOnline = err == nil && p.refreshFailures > 0
+	wait = backOff(&p.refreshFailures, err)
 	if err == nil {
 		wait = refreshInterval - periodic.Jitter(refreshJitter)
 	}
-	return wait, back
+	return wait, backOnline
 }
 
 // Submitted takes the result of a submission, and returns how long records must wait.
-func (p *Pace) Submitted(err error) time.Duration { return backOff(&p.failed, err) }
+func (p *Pace) Submitted(err error) time.Duration { return backOff(&p.submitFailures, err) }
 
 func backOff(failures *int, err error) time.Duration {
 	if err == nil {

@@ -28,7 +28,7 @@ type sessionQueue struct {
 	session, agent string
 	chainState
 	chain client.Chain[stepID]
-	items []*work
+	items []*roundItem
 	who   *effect.Who // the agent as rules see it; nil if that is not known
 	terms string      // see [admission.Terms]; from before the envelopes were sent
 
@@ -44,23 +44,23 @@ type chainState struct {
 	Tip      wire.Tip                 `json:"tip"`
 	Renamed  string                   `json:"renamed,omitempty"`  // session that continues this one
 	Outdated bool                     `json:"outdated,omitempty"` // tip and policy must be read from the region
-	Endings  map[string]ending        `json:"endings,omitempty"`  // of the calls that are or may become the tip
-	Begun    map[uint64][]store.Proof `json:"begun,omitempty"`    // refusals of items that wait for a stand-in
+	Results  map[string]callResult    `json:"endings,omitempty"`  // of the calls that are or may become the tip
+	Proofs   map[uint64][]store.Proof `json:"begun,omitempty"`    // refusals of items that wait for a stand-in
 	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
 	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
 
-	Tries    int      `json:"tries,omitempty"`    // rounds that had to be signed again, since the last finished item
-	Replaced []uint64 `json:"replaced,omitempty"` // items that get a stand-in
-	Retreat  retreat  `json:"retreat,omitempty"`
+	Tries    int           `json:"tries,omitempty"`    // rounds that had to be signed again, since the last finished item
+	Replaced []uint64      `json:"replaced,omitempty"` // items that get a stand-in
+	Fallback fallbackState `json:"retreat,omitempty"`
 }
 
-// retreat says whether a queue has tried a new session, because the region refused even its simplest steps.
-type retreat int
+// fallbackState says whether a queue has tried a new session, because the region refused even its simplest steps.
+type fallbackState int
 
 const (
-	retreatNone retreat = iota
-	retreatDue
-	retreatDone // until an item is finished
+	fallbackNone fallbackState = iota
+	fallbackDue
+	fallbackTried // until an item is finished
 )
 
 type signedStep struct {
@@ -71,20 +71,20 @@ type signedStep struct {
 // stepID says what an envelope is for.
 type stepID struct {
 	Seq     uint64 `json:"seq"`
-	StandIn bool   `json:"stand_in,omitempty"` // see [standIn]
+	StandIn bool   `json:"stand_in,omitempty"` // see [standInStep]
 }
 
-func signerOf(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Public()) }
+func keyID(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Public()) }
 
-// rename continues a queue without envelopes in a new session. Its id ends in random letters, so that no other agent
+// continueInNewSession continues a queue without envelopes in a new session. Its id ends in random letters, so that no other agent
 // can open it first.
-func (queue *sessionQueue) rename(prefix string) {
+func (queue *sessionQueue) continueInNewSession(prefix string) {
 	queue.Renamed = prefix + store.NewID()
 	queue.chain.Reset(wire.Tip{})
 }
 
-// name returns the id of the session in the ledger.
-func (queue *sessionQueue) name() string { return cmp.Or(queue.Renamed, queue.session) }
+// ledgerSession returns the id of the session in the ledger.
+func (queue *sessionQueue) ledgerSession() string { return cmp.Or(queue.Renamed, queue.session) }
 
 // restore continues the queue from a stored [chainState]. Without a valid one, the queue tries to open its session.
 func (queue *sessionQueue) restore(body []byte) {
@@ -97,7 +97,7 @@ func (queue *sessionQueue) restore(body []byte) {
 	}
 }
 
-func (queue *sessionQueue) newestSigned() (seq uint64) {
+func (queue *sessionQueue) lastSignedSeq() (seq uint64) {
 	for _, link := range queue.chain.Pending() {
 		seq = max(seq, link.ID.Seq)
 	}
@@ -114,10 +114,10 @@ func (queue *sessionQueue) deleteFinished(tx *store.Tx) (deleted int) {
 			tx.Log(&store.LogLine{ID: item.Record, Proofs: item.Proofs})
 		}
 		if item.Request != "" {
-			noteDelivery(tx, item.Item)
+			updateRequestNote(tx, item.Item)
 		}
 		tx.DeleteItem(item.Seq)
-		delete(queue.Begun, item.Seq)
+		delete(queue.Proofs, item.Seq)
 		deleted++
 	}
 	return deleted
@@ -132,7 +132,7 @@ func (queue *sessionQueue) save(tx *store.Tx) {
 	}
 
 	if len(queue.chain.Pending()) == 0 {
-		maps.DeleteFunc(queue.Endings, func(head string, _ ending) bool { return head != queue.Tip.Head })
+		maps.DeleteFunc(queue.Results, func(head string, _ callResult) bool { return head != queue.Tip.Head })
 	}
 
 	queue.Signed = nil
@@ -142,11 +142,11 @@ func (queue *sessionQueue) save(tx *store.Tx) {
 	tx.PutChain(queue.session, homefile.Encode(&queue.chainState))
 }
 
-// prepare reads from the region what the queues need for signing. It returns those that need not wait.
-func (sub *submitter) prepare(ctx context.Context, queues []*sessionQueue) []*sessionQueue {
-	if err := sub.readRegion(ctx, queues); err != nil {
+// prepareQueues reads from the region what the queues need for signing. It returns those that need not wait.
+func (sub *submitter) prepareQueues(ctx context.Context, queues []*sessionQueue) []*sessionQueue {
+	if err := sub.fetchSigningState(ctx, queues); err != nil {
 		wait := sub.pace.Submitted(err)
-		sub.requestFailed(queues, err, wait)
+		sub.handleRequestFailure(queues, err, wait)
 		return nil
 	}
 
@@ -154,7 +154,7 @@ func (sub *submitter) prepare(ctx context.Context, queues []*sessionQueue) []*se
 	return slices.DeleteFunc(slices.Clone(queues), isPaused)
 }
 
-func (sub *submitter) readRegion(ctx context.Context, queues []*sessionQueue) error {
+func (sub *submitter) fetchSigningState(ctx context.Context, queues []*sessionQueue) error {
 	anyOutdated := slices.ContainsFunc(queues, func(queue *sessionQueue) bool { return queue.Outdated })
 	if sub.policy == nil || anyOutdated {
 		policy, err := sub.settings.Refresh(ctx)
@@ -169,27 +169,27 @@ func (sub *submitter) readRegion(ctx context.Context, queues []*sessionQueue) er
 
 	for _, queue := range queues {
 		if queue.Outdated {
-			if err := sub.readTip(ctx, queue); err != nil {
+			if err := sub.fetchTip(ctx, queue); err != nil {
 				return err
 			}
 		}
-		sub.readAgent(ctx, queue)
+		sub.checkRegistration(ctx, queue)
 	}
 	return nil
 }
 
-// readTip continues a queue without envelopes from where the region says that its session stands.
-func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
-	session, err := sub.region.Session(ctx, queue.name())
+// fetchTip continues a queue without envelopes from where the region says that its session stands.
+func (sub *submitter) fetchTip(ctx context.Context, queue *sessionQueue) error {
+	session, err := sub.region.Session(ctx, queue.ledgerSession())
 	switch {
 	case errors.Is(err, wire.ErrNotFound):
 		queue.chain.Reset(wire.Tip{})
-	case lacksToken(err): // a new session needs no reading
-		queue.rename(queue.session + ".")
+	case isTokenError(err): // a new session needs no reading
+		queue.continueInNewSession(queue.session + ".")
 	case err != nil:
 		return err
 	case session.Opener != queue.agent: // another agent has guessed the id
-		queue.rename(queue.session + ".")
+		queue.continueInNewSession(queue.session + ".")
 	case len(session.Tips) == 0:
 		queue.chain.Reset(wire.Tip{State: StateTerminated})
 	default:
@@ -200,73 +200,73 @@ func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
 	return nil
 }
 
-// readAgent prepares for the two kinds of items that depend on the agent's registration.
-func (sub *submitter) readAgent(ctx context.Context, queue *sessionQueue) {
+// checkRegistration prepares for the two kinds of items that depend on the agent's registration.
+func (sub *submitter) checkRegistration(ctx context.Context, queue *sessionQueue) {
 	// A denied step does not register a new agent, and the region keeps no request or reputation of an unknown one.
 	if queue.chain.Tip().Head == "" && expectsDenial(queue.items[0].Item) {
 		_ = sub.EnsureRegistered(ctx, queue.agent) // the item's own step meets the same error
 	}
 
 	// The click may be from before a move to this region.
-	queue.unattended = slices.ContainsFunc(queue.items, (*work).claimsClick) && sub.isUnattended(ctx, queue.agent)
+	queue.unattended = slices.ContainsFunc(queue.items, (*roundItem).claimsClick) && sub.isUnattended(ctx, queue.agent)
 }
 
-func (item *work) claimsClick() bool {
+func (item *roundItem) claimsClick() bool {
 	return item.Step.To == StateComputing && bytes.Contains(item.Step.Data, []byte(`"approval":"click"`))
 }
 
-// errNoRoom indicates that the rest of a queue's steps must wait for the next round.
-var errNoRoom = errors.New("the chain is full")
+// errChainFull indicates that the rest of a queue's steps must wait for the next round.
+var errChainFull = errors.New("the chain is full")
 
-// sign signs as many steps of a queue as its chain has room for.
-func (sub *submitter) sign(queue *sessionQueue) {
+// signQueue signs as many steps of a queue as its chain has room for.
+func (sub *submitter) signQueue(queue *sessionQueue) {
 	if queue.chain.Available() == 0 {
 		return
 	}
 
 	key, err := sub.settings.Key(queue.agent)
 	if err != nil {
-		sub.deny(queue.agent, unusableKey(err), false)
+		sub.denyAgent(queue.agent, explainKeyError(err), false)
 		return
 	}
-	queue.Signer = signerOf(key)
+	queue.Signer = keyID(key)
 	queue.who = sub.Who(queue.agent)
 
 	switch {
-	case queue.Retreat == retreatDue:
+	case queue.Fallback == fallbackDue:
 		// The session's id may be the cause of the refusals, so the new one has nothing of it.
-		queue.Retreat = retreatDone
-		queue.rename(sub.SessionPrefix("continued"))
+		queue.Fallback = fallbackTried
+		queue.continueInNewSession(sub.SessionPrefix("continued"))
 	case queue.chain.Tip().State == StateTerminated:
 		// Somebody else ended the session, or the end of its turn overtook a denial.
-		queue.rename(queue.session + ".")
+		queue.continueInNewSession(queue.session + ".")
 	}
 
 	for _, item := range queue.items {
 		if err := sub.signItem(queue, item, key); err != nil {
-			sub.signingFailed(queue, item, err)
+			sub.handleSigningFailure(queue, item, err)
 			return
 		}
 	}
 }
 
-func (sub *submitter) signingFailed(queue *sessionQueue, item *work, err error) {
+func (sub *submitter) handleSigningFailure(queue *sessionQueue, item *roundItem, err error) {
 	switch {
 	case len(queue.chain.Pending()) > 0:
 		// If the item is at fault, a later round replaces it, when no step is in flight.
 	case slices.Contains(queue.Replaced, item.Seq):
-		sub.escalate(queue, err, false)
+		sub.handleRefusedStandIn(queue, err, false)
 	default:
-		sub.replace(queue, item, err)
+		sub.replaceWithStandIn(queue, item, err)
 	}
 }
 
 // signItem signs the step of an item, or its stand-in.
-func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.PrivateKey) error {
+func (sub *submitter) signItem(queue *sessionQueue, item *roundItem, key *pci.PrivateKey) error {
 	signer := itemSigner{submitter: sub, queue: queue, item: item, key: key}
 	switch {
 	case slices.Contains(queue.Replaced, item.Seq):
-		return signer.addEnvelope(stepID{Seq: item.Seq, StandIn: true}, standIn(item.Item))
+		return signer.addEnvelope(stepID{Seq: item.Seq, StandIn: true}, standInStep(item.Item))
 	case len(item.Step.Data) == 0:
 		return fmt.Errorf("cannot read the step in the record: got record version %d, this binary supports %d",
 			item.Version, store.ItemVersion)
@@ -279,7 +279,7 @@ func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.Private
 		return errors.New("the call was approved with a click, but the agent is not registered as attended " +
 			"in this region")
 	default:
-		return signer.addEnvelope(stepID{Seq: item.Seq}, excuseIfLate(item.Item))
+		return signer.addEnvelope(stepID{Seq: item.Seq}, downgradeLateDenial(item.Item))
 	}
 }
 
@@ -287,22 +287,22 @@ func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.Private
 type itemSigner struct {
 	*submitter
 	queue *sessionQueue
-	item  *work
+	item  *roundItem
 	key   *pci.PrivateKey
 }
 
 func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	chain := s.queue.chain
 	if chain.Available() == 0 || chain.Ahead().State == StateTerminated {
-		return errNoRoom
+		return errChainFull
 	}
 
-	stored, err := pci.Parse(s.withoutCredentials(step.Data), pci.Limits{})
+	stored, err := pci.Parse(s.redactCredentials(step.Data), pci.Limits{})
 	if err != nil {
 		return err
 	}
 
-	fields := s.fieldsOf(stored)
+	fields := s.buildFields(stored)
 	attachments := withholdRefusedAttachments(fields, stored, step.Attachments)
 
 	data, err := pci.FromGo(fields)
@@ -313,36 +313,36 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	next := client.Step[stepID]{
 		ID:      id,
 		Payload: &client.Payload{Action: action.SessionTransition, Data: data},
-		Denied:  s.denies(step),
+		Denied:  s.predictsDenial(step),
 	}
 	_, err = chain.Sign(next, func(payload *client.Payload) (*client.Proof, error) {
-		proof, err := s.complete(payload, attachments)
+		proof, err := s.signPayload(payload, attachments)
 		if err == nil && step.To == StateComputing {
-			s.queue.noteEnding(proof, endingIn(stored))
+			s.queue.rememberResult(proof, parseCallResult(stored))
 		}
 		return proof, err
 	})
 	return err
 }
 
-// noteEnding keeps the result of a call for the step after it. Even a predicted denial may become the tip.
-func (queue *sessionQueue) noteEnding(call *client.Proof, result ending) {
-	if queue.Endings == nil {
-		queue.Endings = map[string]ending{}
+// rememberResult keeps the result of a call for the step after it. Even a predicted denial may become the tip.
+func (queue *sessionQueue) rememberResult(call *client.Proof, result callResult) {
+	if queue.Results == nil {
+		queue.Results = map[string]callResult{}
 	}
-	queue.Endings[fmt.Sprintf("%x", call.Envelope.Digest())] = result
+	queue.Results[fmt.Sprintf("%x", call.Envelope.Digest())] = result
 }
 
-// fieldsOf completes the data of a step with all that depends on its place in the session.
-func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
+// buildFields completes the data of a step with all that depends on its place in the session.
+func (s *itemSigner) buildFields(stored pci.Value) map[string]any {
 	fields := redact.Fields(stored)
-	fields["session"] = s.queue.name()
-	if own := s.item.Serial; own.Number > 0 {
-		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": own.Series, "number": own.Number}
+	fields["session"] = s.queue.ledgerSession()
+	if serial := s.item.Serial; serial.Number > 0 {
+		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": serial.Series, "number": serial.Number}
 	}
 
 	parent := s.queue.chain.Ahead()
-	if _, named := budget.ParseTier(s.item.Tier); named && parent.Head == "" {
+	if _, isValidTier := budget.ParseTier(s.item.Tier); isValidTier && parent.Head == "" {
 		fields["tier"] = s.item.Tier
 	}
 	if parent.State != StateComputing {
@@ -350,9 +350,9 @@ func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
 	}
 
 	// A call that was submitted ahead has its result in the item that closes its session.
-	previous := s.queue.Endings[parent.Head]
+	previous := s.queue.Results[parent.Head]
 	if previous.Result == "" && s.item.Step.To == StateTerminated {
-		previous = endingIn(stored)
+		previous = parseCallResult(stored)
 	}
 	if previous.Result != "" {
 		fields["previous"] = previous.Result
@@ -363,11 +363,11 @@ func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
 	return fields
 }
 
-// complete signs a payload, and adds its attachments.
-func (s *itemSigner) complete(payload *client.Payload, attachments []attachment.Attachment) (*client.Proof, error) {
+// signPayload signs a payload, and adds its attachments.
+func (s *itemSigner) signPayload(payload *client.Payload, attachments []attachment.Attachment) (*client.Proof, error) {
 	sender := client.Sender{Key: s.key, AgentID: s.queue.agent, Attachments: client.AttachmentsPlain}
-	under := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
-	proof, err := client.Complete(payload, sender, under)
+	signingContext := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
+	proof, err := client.Complete(payload, sender, signingContext)
 	if err != nil {
 		return nil, err
 	}
@@ -376,8 +376,8 @@ func (s *itemSigner) complete(payload *client.Payload, attachments []attachment.
 	return proof, nil
 }
 
-// denies predicts whether the region refuses a step by its rules. The call may have been evaluated by older ones.
-func (s *itemSigner) denies(step store.Step) bool {
+// predictsDenial predicts whether the region refuses a step by its rules. The call may have been evaluated by older ones.
+func (s *itemSigner) predictsDenial(step store.Step) bool {
 	var data struct {
 		Tool, Approval string
 		Effects        []effect.Effect

@@ -25,9 +25,9 @@ func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue
 			continue
 		}
 
-		switch err := sub.register(ctx, sub.region, queue.agent); {
+		switch err := sub.registerAgent(ctx, sub.region, queue.agent); {
 		case errors.Is(err, errNotRegistered):
-			sub.deny(queue.agent, err, false)
+			sub.denyAgent(queue.agent, err, false)
 		case err != nil:
 			return err
 		default:
@@ -37,8 +37,8 @@ func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue
 	return nil
 }
 
-// register registers an agent if the workstation may do that, and the region does not have it.
-func (o *Outbox) register(ctx context.Context, region *client.Client, agentID string) error {
+// registerAgent registers an agent if the workstation may do that, and the region does not have it.
+func (o *Outbox) registerAgent(ctx context.Context, region *client.Client, agentID string) error {
 	if o.settings.TeamInvitation() == "" {
 		return nil
 	}
@@ -50,13 +50,13 @@ func (o *Outbox) register(ctx context.Context, region *client.Client, agentID st
 
 	key, err := o.settings.Key(agentID)
 	if err != nil {
-		return fmt.Errorf("%w %s: %w", errNotRegistered, agentID, unusableKey(err))
+		return fmt.Errorf("%w %s: %w", errNotRegistered, agentID, explainKeyError(err))
 	}
 
 	// A workstation that joins again under its old name finds its agents' ids with the keys that have ended. The region
 	// decides whether new keys may have them.
-	hasEndedKey := found && known.Inactive && known.PublicKey != federation.Key(key.Public()).String()
-	if found && !hasEndedKey {
+	hasInactiveKey := found && known.Inactive && known.PublicKey != federation.Key(key.Public()).String()
+	if found && !hasInactiveKey {
 		return nil
 	}
 

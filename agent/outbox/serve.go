@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	fileWakeup       = "wakeup"               // FIFO by which other processes tell the service of new items
-	hookDrainTimeout = 100 * time.Millisecond // time that a hook may spend on submitting
-	drainLockPoll    = 100 * time.Millisecond
-	refreshInterval  = time.Minute
-	pauseFault       = 10 * time.Second // after any other error
+	fileWakeup        = "wakeup"               // FIFO by which other processes tell the service of new items
+	hookSubmitTimeout = 100 * time.Millisecond // time that a hook may spend on submitting
+	drainLockPoll     = 100 * time.Millisecond
+	refreshInterval   = time.Minute
+	pauseAfterError   = 10 * time.Second // after any other error
 )
 
 // RulesRefreshed returns a channel that receives a value after [Outbox.Serve] has read the constitution. It is for one
@@ -34,7 +34,7 @@ type Callbacks struct {
 // Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
 // submit nothing themselves. The error matches [durable.ErrBusy] if another process did so all the time.
 func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
-	return o.drain(ctx, drainLockPoll, false, func(sub *submitter) error {
+	return o.withSubmitter(ctx, drainLockPoll, false, func(sub *submitter) error {
 		stop, err := homefile.Listen(o.settings.Path(fileWakeup), o.wake)
 		if err != nil {
 			return err
@@ -49,8 +49,8 @@ func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
 	})
 }
 
-// drain calls use with a submitter, and holds the drain lock meanwhile. poll is that of [durable.Lock].
-func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
+// withSubmitter calls use with a submitter, and holds the drain lock meanwhile. poll is that of [durable.Lock].
+func (o *Outbox) withSubmitter(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
 	lock, err := durable.Lock(ctx, o.settings.Path(LockDrain), poll)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 		if !time.Now().Before(nextRefresh) {
 			service.Tidy()
 			_ = sub.store.Scrub(ctx) // the next one tries again
-			nextRefresh, err = sub.refresh(ctx)
+			nextRefresh, err = sub.refreshRules(ctx)
 		}
 
 		if submitErr := sub.submitAll(ctx); submitErr != nil {
@@ -95,7 +95,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 		}
 		failed = err != nil
 
-		sub.awaitItems(ctx, min(time.Until(nextRefresh), pauseOf(err)), began.Add(lazyInterval))
+		sub.awaitItems(ctx, min(time.Until(nextRefresh), retryDelay(err)), began.Add(lazyInterval))
 	}
 }
 
@@ -118,8 +118,8 @@ func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil 
 	}
 }
 
-// refresh reads the constitution, and returns when to do so again.
-func (sub *submitter) refresh(ctx context.Context) (next time.Time, err error) {
+// refreshRules reads the constitution, and returns when to do so again.
+func (sub *submitter) refreshRules(ctx context.Context) (next time.Time, err error) {
 	policy, err := sub.settings.Refresh(ctx)
 	wait, backOnline := sub.pace.Refreshed(err)
 	if err == nil {
@@ -132,21 +132,21 @@ func (sub *submitter) refresh(ctx context.Context) (next time.Time, err error) {
 	}
 
 	// A workstation is often offline, and then its tunnel answers with a problem. The copy stays active.
-	if _, answered := errors.AsType[*wire.Problem](err); answered && sub.policy != nil {
+	if _, isProblem := errors.AsType[*wire.Problem](err); isProblem && sub.policy != nil {
 		return time.Now().Add(wait), nil
 	}
 	return time.Now().Add(pauseUnreachable), err
 }
 
-// pauseOf returns how long to wait after an error. A new item ends the wait.
-func pauseOf(err error) time.Duration {
+// retryDelay returns how long to wait after an error. A new item ends the wait.
+func retryDelay(err error) time.Duration {
 	if err == nil {
 		return refreshInterval
 	}
 	if paused, ok := errors.AsType[*pausedError](err); ok {
 		return time.Until(paused.until)
 	}
-	return pauseFault
+	return pauseAfterError
 }
 
 // wakeService wakes a service in another process. Without a service it does nothing.
@@ -179,7 +179,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	err := o.drain(ctx, 0, false, func(sub *submitter) error {
+	err := o.withSubmitter(ctx, 0, false, func(sub *submitter) error {
 		sub.itemsMax = hookItemsMax
 		err := sub.submitAll(ctx)
 		if err == nil && (sub.hadAttachments || o.settings.Config.Record == settings.RecordFull) {
@@ -203,9 +203,9 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 	o.wakeService()
 	for {
-		err = o.drain(ctx, 0, true, func(sub *submitter) error {
+		err = o.withSubmitter(ctx, 0, true, func(sub *submitter) error {
 			err := sub.submitAll(ctx)
-			submitted = sub.done
+			submitted = sub.submitted
 			_ = o.store.Scrub(ctx) // the next one tries again
 			return err
 		})

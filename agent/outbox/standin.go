@@ -22,9 +22,9 @@ import (
 // to choose them so that the region refuses it. So whatever looks like a credential is replaced before signing. If the
 // region still refuses a record, a stand-in takes its place, in which they have chosen nothing.
 
-// standIn returns the step that replaces the step of an item. It has the call's effects, the decision, the
+// standInStep returns the step that replaces the step of an item. It has the call's effects, the decision, the
 // result, what was spent, and the line in this machine's log. It only suspends the session, so no rule refuses it.
-func standIn(item *store.Item) store.Step {
+func standInStep(item *store.Item) store.Step {
 	// If the step cannot be read, the effects are unknown.
 	original, _ := pci.Parse(item.Step.Data, pci.Limits{BytesMax: redact.InputBytesMax})
 
@@ -55,29 +55,29 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 		return value
 	}
 
-	was := wire.ReadCallMeta(original)
+	originalMeta := wire.ReadCallMeta(original)
 	meta := wire.CallMeta{
 		Description: "Placeholder for a record that the region did not accept. " +
 			"See the log on the agent's machine for details.",
 		StandIn:     true,
-		Verdict:     ifShort(was.Verdict),
-		Rule:        ifShort(was.Rule),
-		EvaluatedBy: ifShort(was.EvaluatedBy),
-		CLI:         ifShort(was.CLI),
+		Verdict:     ifShort(originalMeta.Verdict),
+		Rule:        ifShort(originalMeta.Rule),
+		EvaluatedBy: ifShort(originalMeta.EvaluatedBy),
+		CLI:         ifShort(originalMeta.CLI),
 	}
 
 	// The entry of the refused step has lowered the reputation already.
 	if (len(item.Proofs) > 0 || isLate(item)) && meta.Verdict == wire.VerdictDenied {
 		meta.Verdict = wire.VerdictWithheld
 	}
-	if was.Log.ID != "" {
-		meta.Log = was.Log
-		meta.At = was.At
+	if originalMeta.Log.ID != "" {
+		meta.Log = originalMeta.Log
+		meta.At = originalMeta.At
 	}
 	if item.Kind == store.ItemCall {
-		meta.Result = ResultIn(&was)
+		meta.Result = ResultIn(&originalMeta)
 	}
-	if original.At("approval").String() == outcome.ApprovalClick || was.Approval == outcome.ApprovalClick {
+	if original.At("approval").String() == outcome.ApprovalClick || originalMeta.Approval == outcome.ApprovalClick {
 		meta.Approval = outcome.ApprovalClick
 	}
 	return meta
@@ -99,8 +99,8 @@ func validEffects(data pci.Value) []effect.Effect {
 	return effects
 }
 
-// withoutCredentials returns the data of a step, with a keyed digest in place of all that looks like a credential.
-func (o *Outbox) withoutCredentials(data json.RawMessage) json.RawMessage {
+// redactCredentials returns the data of a step, with a keyed digest in place of all that looks like a credential.
+func (o *Outbox) redactCredentials(data json.RawMessage) json.RawMessage {
 	if !secret.Contains(string(data)) {
 		return data
 	}
@@ -111,23 +111,23 @@ func (o *Outbox) withoutCredentials(data json.RawMessage) json.RawMessage {
 	if decoder.Decode(&value) != nil {
 		return data // signing reports it
 	}
-	return homefile.Encode(o.digestCredentials(value))
+	return homefile.Encode(o.redactValue(value))
 }
 
-// digestCredentials replaces the credentials in all strings and names of a decoded JSON value.
-func (o *Outbox) digestCredentials(value any) any {
+// redactValue replaces the credentials in all strings and names of a decoded JSON value.
+func (o *Outbox) redactValue(value any) any {
 	switch value := value.(type) {
 	case string:
-		return o.digestMatches(value)
+		return o.redactString(value)
 	case []any:
 		for i := range value {
-			value[i] = o.digestCredentials(value[i])
+			value[i] = o.redactValue(value[i])
 		}
 		return value
 	case map[string]any:
 		object := make(map[string]any, len(value))
 		for name, field := range value {
-			object[o.digestMatches(name)] = o.digestCredentials(field)
+			object[o.redactString(name)] = o.redactValue(field)
 		}
 		return object
 	default:
@@ -135,7 +135,7 @@ func (o *Outbox) digestCredentials(value any) any {
 	}
 }
 
-func (o *Outbox) digestMatches(text string) string {
+func (o *Outbox) redactString(text string) string {
 	digest := func(credential string) string {
 		return "digest-" + o.settings.KeyedDigest("credential", credential)[:12]
 	}
@@ -170,10 +170,10 @@ func withholdRefusedAttachments(
 		fields["input"] = input.PrivateFields()
 	}
 
-	folders := attachment.Find(all, data.At("folders"))
-	if folders != nil && (refusesInput || !slices.Contains(attachments, *folders)) {
+	directories := attachment.Find(all, data.At("folders"))
+	if directories != nil && (refusesInput || !slices.Contains(attachments, *directories)) {
 		delete(fields, "folders")
-		attachments = slices.DeleteFunc(attachments, func(t attachment.Attachment) bool { return t == *folders })
+		attachments = slices.DeleteFunc(attachments, func(t attachment.Attachment) bool { return t == *directories })
 	}
 	return attachments
 }

@@ -31,10 +31,10 @@ func FuzzStandIn(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, data []byte) {
-		excuseIfLate(&store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Time{}), Step: store.Step{Data: data}})
+		downgradeLateDenial(&store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Time{}), Step: store.Step{Data: data}})
 
-		item := &store.Item{Kind: store.ItemCall, Step: store.Step{Data: h.withoutCredentials(data)}}
-		replaced, err := pci.Parse(standIn(item).Data, pci.Limits{})
+		item := &store.Item{Kind: store.ItemCall, Step: store.Step{Data: h.redactCredentials(data)}}
+		replaced, err := pci.Parse(standInStep(item).Data, pci.Limits{})
 		check.NoError(t, err)
 
 		fields := redact.Fields(replaced)

@@ -27,7 +27,7 @@ func (o *Outbox) Status() (unsent []Unsent, denied map[string]string, err error)
 	err = o.store.View(func(tx *store.Tx) {
 		pauses := tx.Pauses()
 		if o.settings.Config.Mode != settings.Observe {
-			denied = o.refusals(pauses)
+			denied = o.denialReasons(pauses)
 		}
 
 		for item := range tx.Items() {

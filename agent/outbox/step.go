@@ -96,14 +96,14 @@ func ClosingStep(turn *store.Turn) store.Step {
 // notRunStep returns the step that ends the session of a [store.ItemInDoubt], if the region has accepted its call.
 func notRunStep(denial store.Step) store.Step {
 	original, _ := pci.Parse(denial.Data, pci.Limits{}) // without the line in the log, the result still counts
-	was := wire.ReadCallMeta(original)
+	originalMeta := wire.ReadCallMeta(original)
 
-	meta := wire.CallMeta{Log: was.Log, At: was.At, Result: store.ResultBlocked}
+	meta := wire.CallMeta{Log: originalMeta.Log, At: originalMeta.At, Result: store.ResultBlocked}
 	return (&StepData{To: StateTerminated, Meta: meta}).Step()
 }
 
-// ending is how a call ended. The next step of its session reports that.
-type ending struct {
+// callResult is how a call ended. The next step of its session reports that.
+type callResult struct {
 	Result string `json:"result"`           // done, failed, or "" if nobody has reported one
 	Flawed bool   `json:"flawed,omitempty"` // a model's answer was cut, or has a tool call with invalid arguments
 }
@@ -111,16 +111,16 @@ type ending struct {
 // observedFlawed is what the NTU of a session observes for a flawed answer.
 const observedFlawed = 0.5
 
-func endingIn(data pci.Value) ending {
+func parseCallResult(data pci.Value) callResult {
 	meta := wire.ReadCallMeta(data)
 	switch meta.Result {
 	case store.ResultFailed:
-		return ending{Result: meta.Result}
+		return callResult{Result: meta.Result}
 	case store.ResultDone:
-		answered := meta.Inference != nil && meta.Inference.ModelResponse != nil
-		return ending{Result: meta.Result, Flawed: answered && (meta.Inference.Cut || meta.Inference.BadArguments)}
+		hasResponse := meta.Inference != nil && meta.Inference.ModelResponse != nil
+		return callResult{Result: meta.Result, Flawed: hasResponse && (meta.Inference.Cut || meta.Inference.BadArguments)}
 	default:
-		return ending{}
+		return callResult{}
 	}
 }
 

@@ -20,21 +20,21 @@ import (
 // document of its invitation, and takes a later document or a region's layer only with the signatures that activated
 // it. So operators can also loosen a rule, and nobody else can.
 
-// origin is what a machine has trusted when it joined a region.
-type origin struct {
+// trustRoot is what a machine has trusted when it joined a region.
+type trustRoot struct {
 	Region   string          `json:"region"`
 	Document json.RawMessage `json:"document"`
 }
 
-// head is somebody's claim about the active rules.
-type head struct {
+// chainHead is somebody's claim about the active rules.
+type chainHead struct {
 	Version     int64  `json:"document_version"`
 	Digest      string `json:"document_digest"`
 	RegionRules []byte `json:"region_rules,omitempty"` // a proof
 }
 
-// evidence supplies the texts that prove a head. It is a region or a [chainFolder], and may lie.
-type evidence interface {
+// evidenceSource supplies the texts that prove a head. It is a region or a [chainDir], and may lie.
+type evidenceSource interface {
 	certificate.Source
 	DocumentText(ctx context.Context, digest string) ([]byte, error)
 }
@@ -42,65 +42,65 @@ type evidence interface {
 // errUnproven indicates a head that is forged, or older than a known one.
 var errUnproven = errors.New("this machine will keep using its last verified rules")
 
-func unproven(format string, args ...any) error {
+func unprovenError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", errUnproven, fmt.Errorf(format, args...))
 }
 
 // chain has the verified documents since an origin, and the newest verified layer of the region. Once it is shared, it
 // does not change.
 type chain struct {
-	region string
-	light  *certificate.Client // its given document is the origin's
-	layer  *entry.RegionRules  // may be nil
-	texts  map[string][]byte   // the evidence, by the names of its files
-	policy *Policy
+	region      string
+	lightClient *certificate.Client // its given document is the origin's
+	layer       *entry.RegionRules  // may be nil
+	files       map[string][]byte   // the evidence, by the names of its files
+	policy      *Policy
 }
 
-func newChain(from *origin) (*chain, error) {
-	document, err := federation.Parse(from.Document)
+func newChain(root *trustRoot) (*chain, error) {
+	document, err := federation.Parse(root.Document)
 	if err != nil {
-		return nil, fmt.Errorf("failed to read the federation document from region %.63q: %w", from.Region, err)
+		return nil, fmt.Errorf("failed to read the federation document from region %.63q: %w", root.Region, err)
 	}
 
-	begun := &chain{region: from.Region, light: certificate.NewClient(document), texts: map[string][]byte{}}
-	begun.setPolicy()
-	return begun, nil
+	initial := &chain{region: root.Region, lightClient: certificate.NewClient(document), files: map[string][]byte{}}
+	initial.rebuildPolicy()
+	return initial, nil
 }
 
 func hexOf(digest [32]byte) string { return fmt.Sprintf("%x", digest) }
 
-func (c *chain) first() certificate.Document { return c.light.Documents()[0] }
-func (c *chain) last() certificate.Document  { return c.light.Latest() }
+func (c *chain) first() certificate.Document { return c.lightClient.Documents()[0] }
+func (c *chain) last() certificate.Document  { return c.lightClient.Latest() }
 
 // index returns the position of a document in the chain, or -1.
 func (c *chain) index(digest string) int {
 	hasDigest := func(d certificate.Document) bool { return hexOf(d.Digest()) == digest }
-	return slices.IndexFunc(c.light.Documents(), hasDigest)
+	return slices.IndexFunc(c.lightClient.Documents(), hasDigest)
 }
 
-func (c *chain) head() head {
-	newest := head{Version: c.last().Version, Digest: hexOf(c.last().Digest())}
+func (c *chain) head() chainHead {
+	latest := chainHead{Version: c.last().Version, Digest: hexOf(c.last().Digest())}
 	if c.layer != nil {
-		newest.RegionRules = c.layer.Proof.Canonical()
+		latest.RegionRules = c.layer.Proof.Canonical()
 	}
-	return newest
+	return latest
 }
 
-func (c *chain) setPolicy() {
-	var own *constitution.Layer
+func (c *chain) rebuildPolicy() {
+	var regionLayer *constitution.Layer
 	if c.layer != nil {
-		own = c.layer.Layer
+		regionLayer = c.layer.Layer
 	}
-	c.policy = regionPolicy(c.region, hexOf(c.last().Digest()), &c.last().Constitution, own)
+	c.policy = regionPolicy(c.region, hexOf(c.last().Digest()), &c.last().Constitution, regionLayer)
 }
 
 // follow returns the chain that leads to a head. With an error, it returns as much as it could verify, and never less
 // than c. The error matches errUnproven unless the evidence did not answer.
-func (c *chain) follow(ctx context.Context, to head, from evidence) (*chain, error) {
-	next := &chain{region: c.region, light: c.light, layer: c.layer, texts: maps.Clone(c.texts)}
+func (c *chain) follow(ctx context.Context, to chainHead, from evidenceSource) (*chain, error) {
+	next := &chain{region: c.region, lightClient: c.lightClient, layer: c.layer, files: maps.Clone(c.files)}
 	err := next.extend(ctx, to, from)
 	if errors.Is(err, errUnproven) {
-		if restored := next.afterRestore(ctx, to, from); restored != nil {
+		if restored := next.followRestored(ctx, to, from); restored != nil {
 			next = restored
 			err = nil
 		}
@@ -108,83 +108,83 @@ func (c *chain) follow(ctx context.Context, to head, from evidence) (*chain, err
 
 	// A voter that lags behind the invitation may still have the region's layer.
 	if err == nil || errors.Is(err, errUnproven) {
-		err = cmp.Or(err, next.takeLayer(ctx, to.RegionRules, c.last(), from))
+		err = cmp.Or(err, next.adoptLayer(ctx, to.RegionRules, c.last(), from))
 	}
 
 	if next.last().Digest() == c.last().Digest() && next.layer == c.layer {
 		return c, err
 	}
-	next.setPolicy()
+	next.rebuildPolicy()
 	return next, err
 }
 
 // extend appends the documents up to a head.
-func (c *chain) extend(ctx context.Context, to head, from evidence) error {
+func (c *chain) extend(ctx context.Context, to chainHead, from evidenceSource) error {
 	for c.last().Version < to.Version {
-		next := c.light.Clone()
+		next := c.lightClient.Clone()
 		err := next.Follow(ctx, from, c.last().Version+1)
 		switch {
 		case errors.Is(err, entry.ErrRestart):
-			return unproven("%w. A new invitation code has that digest: ask an operator for one, then run "+
+			return unprovenError("%w. A new invitation code has that digest: ask an operator for one, then run "+
 				"`bizra up --team CODE`, or give it to the container", err)
 		case errors.Is(err, certificate.ErrAdoption), errors.Is(err, wire.ErrNotFound):
-			return unproven("%w", err)
+			return unprovenError("%w", err)
 		case err != nil:
 			return err
 		}
 
-		if err := c.take(next); err != nil {
+		if err := c.adoptDocuments(next); err != nil {
 			return err
 		}
 	}
 
 	if hexOf(c.last().Digest()) != to.Digest {
-		return unproven("version %d of the federation document on the node is not a successor of version %d",
+		return unprovenError("version %d of the federation document on the node is not a successor of version %d",
 			to.Version, c.last().Version)
 	}
 	return nil
 }
 
-// take activates the documents that a light client has verified, and stores their adoptions.
-func (c *chain) take(light *certificate.Client) error {
+// adoptDocuments activates the documents that a light client has verified, and stores their adoptions.
+func (c *chain) adoptDocuments(light *certificate.Client) error {
 	if _, found := light.Latest().Region(c.region); !found {
-		return unproven("version %d of the federation document does not include region %s",
+		return unprovenError("version %d of the federation document does not include region %s",
 			light.Latest().Version, c.region)
 	}
 
 	for _, document := range light.Documents()[1:] {
-		if name := adoptionFile(document.Version); c.texts[name] == nil {
-			c.texts[name] = document.Adoption().AppendCanonical(nil)
+		if name := adoptionFile(document.Version); c.files[name] == nil {
+			c.files[name] = document.Adoption().AppendCanonical(nil)
 		}
 	}
-	c.light = light
+	c.lightClient = light
 	return nil
 }
 
-// afterRestore returns the new chain of documents if the region was restored from an older backup, or else nil.
-func (c *chain) afterRestore(ctx context.Context, to head, from evidence) *chain {
+// followRestored returns the new chain of documents if the region was restored from an older backup, or else nil.
+func (c *chain) followRestored(ctx context.Context, to chainHead, from evidenceSource) *chain {
 	if onlyLags := c.index(to.Digest) >= 0; onlyLags {
 		return nil
 	}
 
-	restored := c.light.FollowRestoredChain(ctx, from, to.Version)
+	restored := c.lightClient.FollowRestoredChain(ctx, from, to.Version)
 	if restored == nil || hexOf(restored.Latest().Digest()) != to.Digest {
 		return nil
 	}
 
-	other := &chain{region: c.region, texts: map[string][]byte{}}
-	if other.take(restored) != nil {
+	other := &chain{region: c.region, files: map[string][]byte{}}
+	if other.adoptDocuments(restored) != nil {
 		return nil
 	}
 	return other
 }
 
-// takeLayer replaces the region's layer by a later one. known is the newest document that this machine had before.
-func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.Document, from evidence) error {
+// adoptLayer replaces the region's layer by a later one. known is the newest document that this machine had before.
+func (c *chain) adoptLayer(ctx context.Context, proof []byte, known certificate.Document, from evidenceSource) error {
 	const advice = "if the region was restored, an operator must reapply its rules"
 	if len(proof) == 0 {
 		if c.layer != nil {
-			return unproven("the node does not have the region's rules: %s", advice)
+			return unprovenError("the node does not have the region's rules: %s", advice)
 		}
 		return nil
 	}
@@ -192,19 +192,19 @@ func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.D
 	layer, err := entry.ParseRegionRules(proof, c.region)
 	switch {
 	case err != nil:
-		return unproven("invalid region rules: %w", err)
+		return unprovenError("invalid region rules: %w", err)
 	case layer.ID() == c.layer.ID():
 		return nil
 	case c.layer != nil && !c.isLater(layer, c.layer):
-		return unproven("the node has an older version of the region's rules: %s", advice)
+		return unprovenError("the node has an older version of the region's rules: %s", advice)
 	}
 
-	operators, err := c.operatorsFor(ctx, layer, known, from)
+	operators, err := c.signingDocument(ctx, layer, known, from)
 	if err != nil {
 		return err
 	}
 	if err := operators.CheckOperators(c.region, layer.Proof, nil); err != nil {
-		return unproven("invalid region rules: %w", err)
+		return unprovenError("invalid region rules: %w", err)
 	}
 	c.layer = layer
 	return nil
@@ -217,9 +217,9 @@ func (c *chain) isLater(layer, than *entry.RegionRules) bool {
 	return cmp.Or(byDocument, byTime) > 0
 }
 
-// operatorsFor returns the document whose operators must have signed a layer.
-func (c *chain) operatorsFor(
-	ctx context.Context, layer *entry.RegionRules, known certificate.Document, from evidence,
+// signingDocument returns the document whose operators must have signed a layer.
+func (c *chain) signingDocument(
+	ctx context.Context, layer *entry.RegionRules, known certificate.Document, from evidenceSource,
 ) (*federation.Document, error) {
 	named := c.index(hexOf(layer.Document))
 
@@ -228,7 +228,7 @@ func (c *chain) operatorsFor(
 		return known.Federation(), nil
 	}
 	if named >= 0 {
-		return c.light.Documents()[named].Federation(), nil
+		return c.lightClient.Documents()[named].Federation(), nil
 	}
 
 	// The layer is older than the origin, and may be the work of former operators. Each document vouches for the one
@@ -245,9 +245,9 @@ func (c *chain) operatorsFor(
 			return nil, err
 		}
 		if document, err = federation.Parse(text); err != nil || document.Digest() != previous {
-			return nil, unproven("the node does not have federation document %x", previous)
+			return nil, unprovenError("the node does not have federation document %x", previous)
 		}
-		c.texts[documentFile(hexOf(previous))] = document.Canonical()
+		c.files[documentFile(hexOf(previous))] = document.Canonical()
 	}
 	return document, nil
 }

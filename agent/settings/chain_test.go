@@ -134,28 +134,28 @@ func (v fakeVoter) RoundTrip(request *http.Request) (*http.Response, error) {
 		return nil, os.ErrDeadlineExceeded
 	}
 
-	answer := httptest.NewRecorder()
-	answer.Header().Set("Content-Type", wire.MediaJSON)
-	answer.Write(text)
-	return answer.Result(), nil
+	response := httptest.NewRecorder()
+	response.Header().Set("Content-Type", wire.MediaJSON)
+	response.Write(text)
+	return response.Result(), nil
 }
 
-func (v fakeVoter) origin() *origin {
-	return &origin{Region: "a", Document: v.federation.Document.Canonical()}
+func (v fakeVoter) trustRoot() *trustRoot {
+	return &trustRoot{Region: "a", Document: v.federation.Document.Canonical()}
 }
 
 // newJoinedHome returns a workstation whose approver has signed that it joins the voter's region.
 func newJoinedHome(t *testing.T, v fakeVoter) *Home {
 	t.Helper()
 	home := newSignedHome(t)
-	check.NoError(t, homefile.WriteJSON(home.Path(FileTeam), v.origin(), false), home.Reload())
+	check.NoError(t, homefile.WriteJSON(home.Path(FileTeam), v.trustRoot(), false), home.Reload())
 	check.NoError(t, home.Sign(fsmtest.Key("approver"), nil, SettingTeam))
 	return home
 }
 
 func refresh(t *testing.T, home *Home, from fakeVoter) *Policy {
 	t.Helper()
-	home.shared.region = &http.Client{Transport: from}
+	home.shared.regionClient = &http.Client{Transport: from}
 	reported, err := home.Refresh(t.Context())
 	check.NoError(t, err)
 	return reported
@@ -266,7 +266,7 @@ func TestChain_KeepsProgressOfInterruptedRefresh(t *testing.T) {
 	delete(now.responses, "/v1/federation/adoptions/3")
 
 	home := newJoinedHome(t, first)
-	home.shared.region = &http.Client{Transport: now}
+	home.shared.regionClient = &http.Client{Transport: now}
 	if err := home.AwaitRules(t.Context()); err == nil {
 		t.Error("the first refresh was cut off and returns nil, want an error")
 	}
@@ -280,11 +280,11 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 	home := newJoinedHome(t, first)
 	refresh(t, home, now)
 
-	forged := head{Version: 2, Digest: hexOf(now.federation.Document.Digest())}
+	forged := chainHead{Version: 2, Digest: hexOf(now.federation.Document.Digest())}
 	forged.RegionRules = now.withLayer("eve", "weak").layer
 	for path, content := range map[string]any{
 		home.Path(FilePolicy):                  Policy{Region: "a", Rules: []effect.Rule{{Name: "weak"}}},
-		home.Path(FileTeam):                    bootstrapRegion(operatedBy("eve")).origin(),
+		home.Path(FileTeam):                    bootstrapRegion(operatedBy("eve")).trustRoot(),
 		home.Glob(dirChains, "*", fileHead)[0]: forged,
 	} {
 		check.NoError(t, homefile.WriteJSON(path, content, false))
@@ -293,7 +293,7 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 		wantRules(t, home, "without "+filepath.Base(path), want)
 	}
 
-	check.NoError(t, os.RemoveAll(home.Path(dirChains)), os.RemoveAll(chainsOutside(home.Dir)))
+	check.NoError(t, os.RemoveAll(home.Path(dirChains)), os.RemoveAll(externalChainsDir(home.Dir)))
 	refresh(t, home, first)
 	wantRules(t, home, "after both copies were deleted and a voter lagged", want)
 }
@@ -302,20 +302,20 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 func FuzzChain(f *testing.F) {
 	first := bootstrapRegion()
 	now := first.withAmendment("ada", onlyRule("second")).withLayer("ada", "own")
-	begun, err := newChain(first.origin())
+	begun, err := newChain(first.trustRoot())
 	check.NoError(f, err)
 
-	signed := head{Version: 2, Digest: hexOf(now.federation.Document.Digest()), RegionRules: now.layer}
+	signed := chainHead{Version: 2, Digest: hexOf(now.federation.Document.Digest()), RegionRules: now.layer}
 	f.Add([]byte(homefile.Marshal(signed)), now.responses["/v1/federation/adoptions/2"])
 	f.Fuzz(func(t *testing.T, headText, adoption []byte) {
-		var claimed head
+		var claimed chainHead
 		if json.Unmarshal(headText, &claimed) != nil {
 			return
 		}
-		folder := t.TempDir()
-		check.NoError(t, os.WriteFile(filepath.Join(folder, adoptionFile(2)), adoption, homefile.FileMode))
+		dir := t.TempDir()
+		check.NoError(t, os.WriteFile(filepath.Join(dir, adoptionFile(2)), adoption, homefile.FileMode))
 
-		next, _ := begun.follow(t.Context(), claimed, chainFolder(folder))
+		next, _ := begun.follow(t.Context(), claimed, chainDir(dir))
 		for _, rule := range next.policy.Rules {
 			if !slices.Contains([]string{"first", "second", "region/own"}, rule.Name) {
 				t.Fatalf("the rule %s is active, want only signed ones", rule.Name)
@@ -347,9 +347,9 @@ func TestChain_RecoveryKeyCannotRemoveTrustedRegion(t *testing.T) {
 
 func TestChain_RejectsForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
-		begun, err := newChain(&origin{Region: "a", Document: c.Trusted.Canonical()})
+		begun, err := newChain(&trustRoot{Region: "a", Document: c.Trusted.Canonical()})
 		check.NoError(t, err)
-		got, err := begun.follow(t.Context(), head{Version: c.Last.Version, Digest: hexOf(c.Last.Digest())}, c)
+		got, err := begun.follow(t.Context(), chainHead{Version: c.Last.Version, Digest: hexOf(c.Last.Digest())}, c)
 
 		want, wantErr := c.Last, error(nil)
 		if c.Fails == histories.Document {
@@ -368,7 +368,7 @@ func TestChain_RejectsLayerWithForgedSignature(t *testing.T) {
 	forged.layer = fsmtest.ForgeProof(check.Must(pci.Decode(forged.layer))).Canonical()
 
 	home := newJoinedHome(t, first)
-	home.shared.region = &http.Client{Transport: forged}
+	home.shared.regionClient = &http.Client{Transport: forged}
 	_, _ = home.Refresh(t.Context()) // only the active rules count
 	wantRules(t, home, "after rules with a forged signature", "first")
 }
@@ -381,7 +381,7 @@ func TestChain_RejectsStoredLayerWithForgedSignature(t *testing.T) {
 		refresh(t, home, region)
 
 		region.forges = forges
-		stored := head{Version: 1, Digest: hexOf(region.federation.Document.Digest()), RegionRules: region.withLayer("ada", "own").layer}
+		stored := chainHead{Version: 1, Digest: hexOf(region.federation.Document.Digest()), RegionRules: region.withLayer("ada", "own").layer}
 		check.NoError(t, homefile.WriteJSON(home.Glob(dirChains, "*", fileHead)[0], stored, false))
 		if got := namesOf(policyOf(t, check.Must(Open(home.Dir))).Rules); got != want {
 			t.Errorf("forged: %t: a new process has the rules %q, want %q", forges, got, want)
@@ -422,7 +422,7 @@ func TestRefresh_RejectsLayerWithForgedSignature(t *testing.T) {
 		region := bootstrapRegion()
 		region.forges = forges
 		home := check.Must(Open(t.TempDir()))
-		home.shared.region = &http.Client{Transport: region.withLayer("ada", "own")}
+		home.shared.regionClient = &http.Client{Transport: region.withLayer("ada", "own")}
 
 		_, err := home.Refresh(t.Context())
 		stored, _ := os.ReadFile(home.Path(FilePolicy))

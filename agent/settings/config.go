@@ -71,7 +71,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func (c Config) text() []byte {
+func (c Config) encode() []byte {
 	text, _ := json.MarshalIndent(c, "", "  ") // strings and numbers can always be encoded
 	return append(text, '\n')
 }

@@ -27,8 +27,8 @@ func IsDocument(setting string) bool {
 	return setting == SettingOwnRules || setting == SettingModels
 }
 
-// documentSetting returns a file's content as JSON, "" if it has none, or the text of an error.
-func documentSetting[T any](path string, parse func([]byte) (T, error)) string {
+// readDocumentSetting returns a file's content as JSON, "" if it has none, or the text of an error.
+func readDocumentSetting[T any](path string, parse func([]byte) (T, error)) string {
 	var content T
 	text, err := homefile.ReadBounded(path)
 	if err == nil {
@@ -43,17 +43,17 @@ func documentSetting[T any](path string, parse func([]byte) (T, error)) string {
 	return ""
 }
 
-// documentIn reads the result of [documentSetting].
-func documentIn(setting string, content any) error {
+// decodeDocument reads the result of [readDocumentSetting].
+func decodeDocument(setting string, content any) error {
 	if json.Unmarshal([]byte(cmp.Or(setting, "{}")), content) != nil {
 		return errors.New(setting)
 	}
 	return nil
 }
 
-func (s *Settings) applyDocuments(from values) {
+func (s *Settings) applyDocuments(from settingValues) {
 	s.documents = documents{models: &models.Config{}}
-	s.modelsErr = documentIn(from[SettingModels], s.models)
+	s.modelsErr = decodeDocument(from[SettingModels], s.models)
 }
 
 // Models returns the active content of [FileModels]. The caller must not change it.
@@ -68,7 +68,7 @@ func (s *Settings) Models() (*models.Config, error) {
 // CheckDocuments returns the faults in the files of the named settings. Call it before you ask for the passphrase.
 func (s *Settings) CheckDocuments(names ...string) (err error) {
 	if slices.Contains(names, SettingModels) {
-		err = documentIn(s.found[SettingModels], new(any))
+		err = decodeDocument(s.fileValues[SettingModels], new(any))
 	}
 	if slices.Contains(names, SettingOwnRules) {
 		err = errors.Join(err, s.checkOwnRules())
@@ -76,10 +76,10 @@ func (s *Settings) CheckDocuments(names ...string) (err error) {
 	return err
 }
 
-// entriesOf returns the entries of a document as JSON, by their names for a person.
-func entriesOf(setting string) (map[string]string, error) {
+// documentEntries returns the entries of a document as JSON, by their names for a person.
+func documentEntries(setting string) (map[string]string, error) {
 	var top map[string]json.RawMessage
-	err := documentIn(setting, &top)
+	err := decodeDocument(setting, &top)
 	entries := map[string]string{}
 	for key, value := range top {
 		var section map[string]json.RawMessage
@@ -94,10 +94,10 @@ func entriesOf(setting string) (map[string]string, error) {
 	return entries, err
 }
 
-// documentChange describes the entries that differ between two values of a setting, one in each line.
-func documentChange(signed, found string) string {
-	was, _ := entriesOf(signed)
-	now, err := entriesOf(found)
+// describeDocumentChange describes the entries that differ between two values of a setting, one in each line.
+func describeDocumentChange(signed, found string) string {
+	was, _ := documentEntries(signed)
+	now, err := documentEntries(found)
 	if err != nil {
 		return found
 	}

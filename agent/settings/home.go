@@ -55,7 +55,7 @@ func Open(dir string) (*Home, error) {
 }
 
 func openHome(dir string) (*Home, error) {
-	loaded, err := load(dir, &shared{settle: homefile.SettleTime})
+	loaded, err := load(dir, &sharedState{settleTime: homefile.SettleTime})
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (h *Home) Configure(change func(*Config)) error {
 		return fmt.Errorf("failed to update the configuration: %w", err)
 	}
 
-	if err := homefile.WriteDurably(h.Path(FileConfig), config.text()); err != nil {
+	if err := homefile.WriteDurably(h.Path(FileConfig), config.encode()); err != nil {
 		return err
 	}
 	if err := h.Reload(); err != nil {
@@ -101,7 +101,7 @@ func Repair(dir string) (losses []string, err error) {
 
 	for _, path := range append(home.Glob(DirKeys, "*.key"), home.Path(FileConfig), home.Path(FileSecret)) {
 		text, err := homefile.ReadOwn(path)
-		if err != nil || !cutOff(path, text) {
+		if err != nil || !isTruncated(path, text) {
 			continue // Open reports other faults
 		}
 		if err := os.Rename(path, path+".damaged"); err != nil {
@@ -111,11 +111,11 @@ func Repair(dir string) (losses []string, err error) {
 			"restore it.", path))
 	}
 
-	return losses, makeHome(dir)
+	return losses, createHome(dir)
 }
 
-// cutOff reports whether the text of a configuration, a secret or a key ends too early.
-func cutOff(path string, data []byte) bool {
+// isTruncated reports whether the text of a configuration, a secret or a key ends too early.
+func isTruncated(path string, data []byte) bool {
 	switch filepath.Base(path) {
 	case FileConfig:
 		_, err := parseConfig(data)
@@ -127,8 +127,8 @@ func cutOff(path string, data []byte) bool {
 	return err != nil
 }
 
-// makeHome creates a home. Several processes may do this at the same time, because each file is created atomically.
-func makeHome(dir string) error {
+// createHome creates a home. Several processes may do this at the same time, because each file is created atomically.
+func createHome(dir string) error {
 	if err := durable.MkdirAll(filepath.Join(dir, DirKeys), homefile.DirMode); err != nil {
 		return fmt.Errorf("failed to create the bizra home directory: %w", err)
 	}
@@ -137,5 +137,5 @@ func makeHome(dir string) error {
 	}
 
 	// The configuration comes last, so that a home which has one is complete.
-	return homefile.WriteOnce(filepath.Join(dir, FileConfig), Config{}.withDefaults().text())
+	return homefile.WriteOnce(filepath.Join(dir, FileConfig), Config{}.withDefaults().encode())
 }

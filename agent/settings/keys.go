@@ -84,7 +84,7 @@ func (s *Settings) AddAgent(agent string) error {
 			"not after a run or a user", s.Path(DirKeys), n)
 	}
 
-	_, err := makeKey(path)
+	_, err := createKey(path)
 	return err
 }
 
@@ -92,13 +92,13 @@ func (s *Settings) AddAgent(agent string) error {
 func LoadOrMakeKey(path string) (*pci.PrivateKey, error) {
 	key, err := pci.LoadKey(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return makeKey(path)
+		return createKey(path)
 	}
 	return key, err
 }
 
-// makeKey creates a key file, unless another process was faster, and returns the key in the file.
-func makeKey(path string) (*pci.PrivateKey, error) {
+// createKey creates a key file, unless another process was faster, and returns the key in the file.
+func createKey(path string) (*pci.PrivateKey, error) {
 	key, err := pci.GenerateKey()
 	if err != nil {
 		return nil, err
@@ -120,20 +120,20 @@ func AgentIDOnMachine(agentID, name string) string {
 
 // ChangeKeys stores the keys of one region and restores those of another.
 func (s *Settings) ChangeKeys(from, to string) error {
-	now := s.Path(DirKeys)
+	activeDir := s.Path(DirKeys)
 	for _, name := range []string{from, to} {
 		if name == "" || strings.ContainsAny(name, "/\x00") {
 			return fmt.Errorf("invalid region name %q", name)
 		}
 	}
 
-	if err := os.Rename(now, now+"-"+from); err != nil {
+	if err := os.Rename(activeDir, activeDir+"-"+from); err != nil {
 		return err
 	}
 
-	err := os.Rename(now+"-"+to, now)
+	err := os.Rename(activeDir+"-"+to, activeDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = os.Mkdir(now, homefile.DirMode)
+		err = os.Mkdir(activeDir, homefile.DirMode)
 	}
 	return errors.Join(err, durable.SyncDirs(s.Dir))
 }

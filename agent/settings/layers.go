@@ -123,7 +123,7 @@ func (s *Settings) addPersonLayer(policy *Policy) {
 	signedText := layerFile{text: s.signed.Settings[SettingOwnRules]}
 	signed := constitution.Stack(policy.parsed.layer(signedText, effect.PersonLayer, policy.Labels))
 	found := constitution.Stack(policy.Person)
-	policy.ownRulesLost = lostFrom(signed, found)
+	policy.missingOwnRules = removedOrChanged(signed, found)
 
 	found.Rules = slices.DeleteFunc(found.Rules, func(rule effect.Rule) bool {
 		return slices.ContainsFunc(signed.Rules, func(kept effect.Rule) bool { return kept.Name == rule.Name })
@@ -146,18 +146,18 @@ func (s *Settings) checkOwnRules() error {
 }
 
 // layerFile is the result of reading a layer's file. It is zero if there is none.
-type layerFile struct{ text, fault string }
+type layerFile struct{ text, readErr string }
 
 func newLayerFile(text []byte, err error) layerFile {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return layerFile{fault: err.Error()}
+		return layerFile{readErr: err.Error()}
 	}
 	return layerFile{text: string(text)}
 }
 
 func (f layerFile) parse(of effect.Layer, inherited map[string][]string) (*constitution.Layer, error) {
-	if f.fault != "" {
-		return nil, errors.New(f.fault)
+	if f.readErr != "" {
+		return nil, errors.New(f.readErr)
 	}
 	return ParseLocalLayer([]byte(f.text), of, inherited)
 }
@@ -169,7 +169,7 @@ const quotedBytesMax = 200
 func (f layerFile) effectiveLayer(of effect.Layer, inherited map[string][]string) *constitution.Layer {
 	layer, err := f.parse(of, inherited)
 	if err != nil {
-		return denyAll(of, err)
+		return denyAllLayer(of, err)
 	}
 
 	// A model must not take the words of a stranger for instructions of bizra.
@@ -182,13 +182,13 @@ func (f layerFile) effectiveLayer(of effect.Layer, inherited map[string][]string
 	return layer
 }
 
-func denyAll(of effect.Layer, mistakes error) *constitution.Layer {
+func denyAllLayer(of effect.Layer, cause error) *constitution.Layer {
 	file := FileRules + " in the bizra home directory"
 	if of == effect.ProjectLayer {
 		file = "the project's " + FileProjectRules
 	}
 
-	first, _, _ := strings.Cut(mistakes.Error(), "\n")
+	first, _, _ := strings.Cut(cause.Error(), "\n")
 	return &constitution.Layer{Rules: []effect.Rule{{
 		Name:     of.Qualify(RuleInvalidFile),
 		Decision: effect.Deny,

@@ -25,7 +25,7 @@ func MakeLocal(dir string) error {
 	if err := config.Validate(); err != nil {
 		return err
 	}
-	return homefile.WriteOnce(filepath.Join(dir, FileConfig), config.text())
+	return homefile.WriteOnce(filepath.Join(dir, FileConfig), config.encode())
 }
 
 // IsLocal reports whether the home is local. An agent cannot make another home local by editing its configuration.
@@ -56,12 +56,12 @@ func CheckNeverSetUp(dir string) error {
 
 // CheckNoOtherHome returns an error if this user has signed the settings of any home, wherever it is.
 func CheckNoOtherHome() error {
-	folder := signedCopies()
-	files, _ := os.ReadDir(folder) // it is missing before the first signature
+	dir := externalStateDir()
+	files, _ := os.ReadDir(dir) // it is missing before the first signature
 	for _, file := range files {
 		if filepath.Ext(file.Name()) == ".json" {
 			return fmt.Errorf("%s indicates that bizra was set up in another directory",
-				filepath.Join(folder, file.Name()))
+				filepath.Join(dir, file.Name()))
 		}
 	}
 	return nil

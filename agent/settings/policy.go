@@ -54,9 +54,9 @@ type Policy struct {
 	// that has joined a team has none, because it verifies its operators' signatures.
 	Floor *Policy `json:"-"`
 
-	lost, ownRulesLost []string // what the files lack of Floor, and of the person's signed rules
-	reported           *Policy  // with a Floor: the region's own, which the approver may sign
-	parsed             *layerCache
+	missingRules, missingOwnRules []string // what the files lack of Floor, and of the person's signed rules
+	reported                      *Policy  // with a Floor: the region's own, which the approver may sign
+	parsed                        *layerCache
 }
 
 // PolicyOf returns the policy of a constitution, with the layer of a region if one is given.
@@ -161,8 +161,8 @@ func (s *Settings) withFloor(reported *Policy) *Policy {
 		return &policy
 	}
 
-	policy.lost = reported.lacks(s.signed.Rules)
-	if len(policy.lost) > 0 {
+	policy.missingRules = reported.missingFrom(s.signed.Rules)
+	if len(policy.missingRules) > 0 {
 		policy.Floor = s.signed.Rules
 		policy.reported = reported
 
@@ -176,10 +176,10 @@ func (s *Settings) withFloor(reported *Policy) *Policy {
 	return &policy
 }
 
-// lacks names the parts of another policy that p does not have in the same form. If there are none, p is at least as
+// missingFrom names the parts of another policy that p does not have in the same form. If there are none, p is at least as
 // strict.
-func (p *Policy) lacks(other *Policy) []string {
-	names := lostFrom(
+func (p *Policy) missingFrom(other *Policy) []string {
+	names := removedOrChanged(
 		&constitution.Layer{Labels: other.Labels, Rules: other.Rules},
 		&constitution.Layer{Labels: p.Labels, Rules: p.Rules},
 	)
@@ -189,8 +189,8 @@ func (p *Policy) lacks(other *Policy) []string {
 	return append(names, Loosened(other, p)...)
 }
 
-// lostFrom returns the names of the rules of was that next removes or changes, and "labels" if it removes a pattern.
-func lostFrom(was, next *constitution.Layer) (names []string) {
+// removedOrChanged returns the names of the rules of was that next removes or changes, and "labels" if it removes a pattern.
+func removedOrChanged(was, next *constitution.Layer) (names []string) {
 	byName := make(map[string]*effect.Rule, len(next.Rules))
 	for i := range next.Rules {
 		byName[next.Rules[i].Name] = &next.Rules[i]
@@ -218,9 +218,9 @@ func sameDeclaration(a, b effect.Declaration) bool {
 // SameRule reports whether two rules differ at most in their messages.
 func SameRule(a, b *effect.Rule) bool {
 	sameCalls := SameMatch(a.Match, b.Match) && a.When == b.When && a.Above == b.Above
-	sameAnswer := a.Decision == b.Decision && a.Trial == b.Trial
+	sameDecision := a.Decision == b.Decision && a.Trial == b.Trial
 	sameApproval := a.By == b.By && a.WithinMillis == b.WithinMillis
-	return a.Name == b.Name && sameCalls && sameAnswer && sameApproval
+	return a.Name == b.Name && sameCalls && sameDecision && sameApproval
 }
 
 // SameMatch reports whether two matches select the same calls, in any order.
@@ -253,7 +253,7 @@ func (s *Settings) storedPolicy() (*Policy, error) {
 	}
 
 	builtIn := DefaultPolicy()
-	builtIn.Source = sourceOfDefault()
+	builtIn.Source = defaultConstitutionDigest()
 	_ = homefile.WriteJSON(s.Path(FileBuiltIn), builtIn, false) // the copy only saves time
 	return builtIn, nil
 }
@@ -280,7 +280,7 @@ func (c *policyCache) decode(data []byte) *Policy {
 	if json.Unmarshal(data, &policy) != nil {
 		return nil
 	}
-	if isBuiltIn := policy.Region == ""; isBuiltIn && policy.Source != sourceOfDefault() {
+	if isBuiltIn := policy.Region == ""; isBuiltIn && policy.Source != defaultConstitutionDigest() {
 		return nil
 	}
 
@@ -301,7 +301,7 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 		reported = DefaultPolicy()
 	}
 
-	if s.origin() == nil {
+	if s.trustRoot() == nil {
 		policy = s.withFloor(reported)
 	} else {
 		policy, err = s.verifiedPolicy(reported)
@@ -314,9 +314,9 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 	return policy, errors.Join(readErr, err)
 }
 
-// sourceOfDefault returns a digest of the built-in constitution. It changes if another version of the program has
+// defaultConstitutionDigest returns a digest of the built-in constitution. It changes if another version of the program has
 // another one.
-func sourceOfDefault() string {
+func defaultConstitutionDigest() string {
 	sum := sha256.Sum256(constitution.DefaultText())
 	return hex.EncodeToString(sum[:8])
 }
@@ -342,7 +342,7 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 	}
 
 	policy := regionPolicy(got.Region, got.DocumentDigest, shared, own)
-	if s.origin() != nil {
+	if s.trustRoot() != nil {
 		if err := s.followRegion(ctx, got, region); errors.Is(err, errUnproven) {
 			policy.Unproven = err.Error()
 		} else if err != nil {

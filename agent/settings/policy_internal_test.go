@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-func TestLacks_ReportsWeakenedRule(t *testing.T) {
+func TestMissingFrom_ReportsWeakenedRule(t *testing.T) {
 	for name, weaken := range map[string]func(*effect.Rule){
 		"when":       func(r *effect.Rule) { r.When = effect.NewCondition(r.Name, "false") },
 		"above":      func(r *effect.Rule) { r.Above = effect.Limit{Most: effect.AmountMax, Per: effect.Day} },
@@ -19,13 +19,13 @@ func TestLacks_ReportsWeakenedRule(t *testing.T) {
 	} {
 		weak := DefaultPolicy()
 		weaken(&weak.Rules[0])
-		if lost := weak.lacks(DefaultPolicy()); len(lost) != 1 {
+		if lost := weak.missingFrom(DefaultPolicy()); len(lost) != 1 {
 			t.Errorf("with another %s, the policy lacks %v, want that rule", name, lost)
 		}
 	}
 }
 
-func TestLacks_ReportsLoosenedLimit(t *testing.T) {
+func TestMissingFrom_ReportsLoosenedLimit(t *testing.T) {
 	for name, tighten := range map[string]func(*Policy){
 		"tier_max": func(p *Policy) { p.Budget.TierMax = budget.Meso },
 		"disclose": func(p *Policy) { p.Disclose = append(p.Disclose, effect.Match{Tool: []string{"Bash"}}) },
@@ -35,10 +35,10 @@ func TestLacks_ReportsLoosenedLimit(t *testing.T) {
 		strict := DefaultPolicy()
 		tighten(strict)
 
-		if got := DefaultPolicy().lacks(strict); !slices.Equal(got, []string{name}) {
+		if got := DefaultPolicy().missingFrom(strict); !slices.Equal(got, []string{name}) {
 			t.Errorf("loosening %s loses %v, want only that", name, got)
 		}
-		if got := strict.lacks(DefaultPolicy()); got != nil {
+		if got := strict.missingFrom(DefaultPolicy()); got != nil {
 			t.Errorf("tightening %s loses %v, want nothing", name, got)
 		}
 	}

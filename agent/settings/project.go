@@ -17,11 +17,11 @@ func UserHomeDir() string {
 }
 
 // ProjectOf is [disk.Project] for this user.
-func ProjectOf(folder string) string { return disk.Project(folder, UserHomeDir()) }
+func ProjectOf(dir string) string { return disk.Project(dir, UserHomeDir()) }
 
 // RealProject returns the project of a folder, after following links. It returns "" if the folder does not exist.
-func RealProject(folder string) string {
-	target, err := filepath.EvalSymlinks(folder)
+func RealProject(dir string) string {
+	target, err := filepath.EvalSymlinks(dir)
 	if err != nil || !filepath.IsAbs(target) {
 		return ""
 	}

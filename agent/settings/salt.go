@@ -59,11 +59,11 @@ func mac(key, data []byte) []byte {
 
 // SaltedDigest returns the digest of a text with a new salt.
 func (s *Settings) SaltedDigest(text []byte) wire.SaltedDigest {
-	return s.open(randomHex(refBytes), text).SaltedDigest
+	return s.computeDigest(randomHex(refBytes), text).SaltedDigest
 }
 
-// open returns the digest of a text with the salt of a reference.
-func (s *Settings) open(ref string, text []byte) *OpenedDigest {
+// computeDigest returns the digest of a text with the salt of a reference.
+func (s *Settings) computeDigest(ref string, text []byte) *OpenedDigest {
 	if v, err := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax}); err == nil {
 		text = v.AppendCanonical(nil) // white space must not change the digest
 	}
@@ -79,7 +79,7 @@ func (s *Settings) OpenDigest(ref, digest string, text []byte) (*OpenedDigest, e
 		return nil, fmt.Errorf("invalid reference %.80q: copy the %d hexadecimal digits next to the "+
 			"digest in the proof", ref, 2*refBytes)
 	}
-	o := s.open(ref, text)
+	o := s.computeDigest(ref, text)
 	if digest != "" && subtle.ConstantTimeCompare([]byte(digest), []byte(o.Digest)) != 1 {
 		return nil, fmt.Errorf("%w: got digest %s, want %.64s", ErrDigest, o.Digest, digest)
 	}

@@ -27,41 +27,41 @@ type Settings struct {
 	Dir    string
 	Config Config // without changes that lack the approver's signature
 
-	signed   *signedSettings // nil if the user has no approver key
-	found    values          // in the files; nil without an approver key
-	team     teamFile
-	ownRules layerFile
+	signed     *signedSettings // nil if the user has no approver key
+	fileValues settingValues   // in the files; nil without an approver key
+	team       teamFile
+	ownRules   layerFile
 	documents
 	secret []byte
 	stamps []homefile.Stamp // of the files before they were read; only in the results of Current
 
-	shared *shared
+	shared *sharedState
 }
 
-// shared is what all Settings that come from one [Open] have in common.
-type shared struct {
-	seen     seenSignature
-	policies policyCache
-	chain    seenChain
-	layers   layerCache
-	keys     homefile.Cache[*pci.PrivateKey]
-	newest   atomic.Pointer[Settings] // that [Settings.Current] may return again
-	settle   time.Duration            // [homefile.SettleTime], except in tests
+// sharedState is what all Settings that come from one [Open] have in common.
+type sharedState struct {
+	signatures signatureCache
+	policies   policyCache
+	chain      chainCache
+	layers     layerCache
+	keys       homefile.Cache[*pci.PrivateKey]
+	latest     atomic.Pointer[Settings] // that [Settings.Current] may return again
+	settleTime time.Duration            // [homefile.SettleTime], except in tests
 
-	region  *http.Client // of a container; see [OpenStandalone]
-	invited *origin      // of a container
-	callKey []byte       // of a container
-	keysMu  sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
+	regionClient   *http.Client // of a container; see [OpenStandalone]
+	invitationRoot *trustRoot   // of a container
+	callKey        []byte       // of a container
+	keysMu         sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
 }
 
-func load(dir string, common *shared) (*Settings, error) {
+func load(dir string, common *sharedState) (*Settings, error) {
 	loaded := &Settings{Dir: dir, shared: common}
 	data, err := homefile.ReadOwn(loaded.Path(FileConfig))
 
 	// A folder may begin with only a configuration. But a secret that has been used is not replaced silently.
 	onlyConfig := err == nil && homefile.Missing(loaded.Path(FileSecret)) && homefile.Missing(loaded.Path(FileStore))
 	if errors.Is(err, fs.ErrNotExist) || onlyConfig {
-		if err := makeHome(dir); err != nil {
+		if err := createHome(dir); err != nil {
 			return nil, err
 		}
 		data, err = homefile.ReadOwn(loaded.Path(FileConfig))
@@ -85,7 +85,7 @@ func load(dir string, common *shared) (*Settings, error) {
 	}
 
 	// A container has no person, so only its agent can have written another mode into the file.
-	if common.invited != nil {
+	if common.invitationRoot != nil {
 		loaded.Config.Mode = Enforce
 	}
 	return loaded, nil
@@ -94,12 +94,12 @@ func load(dir string, common *shared) (*Settings, error) {
 // Current returns the settings that are active now. If it returns the same pointer as before, neither they nor the
 // rules have changed.
 func (s *Settings) Current() (*Settings, error) {
-	settled := time.Now().Add(-s.shared.settle).UnixNano()
+	settled := time.Now().Add(-s.shared.settleTime).UnixNano()
 
 	// The stamps are taken first, so that the next call notices a change while the files are read.
 	stamps := s.readStamps()
-	if newest := s.shared.newest.Load(); newest != nil && slices.Equal(newest.stamps, stamps) {
-		return newest, nil
+	if latest := s.shared.latest.Load(); latest != nil && slices.Equal(latest.stamps, stamps) {
+		return latest, nil
 	}
 
 	loaded, err := load(s.Dir, s.shared)
@@ -110,7 +110,7 @@ func (s *Settings) Current() (*Settings, error) {
 
 	justChanged := slices.ContainsFunc(stamps, func(file homefile.Stamp) bool { return file.Changed > settled })
 	if !justChanged {
-		s.shared.newest.Store(loaded)
+		s.shared.latest.Store(loaded)
 	}
 	return loaded, nil
 }
@@ -123,8 +123,8 @@ func (s *Settings) Path(parts ...string) string {
 // Connect returns a client for the nodes of the configuration. It sets cfg.URLs.
 func (s *Settings) Connect(cfg client.Config) *client.Client {
 	cfg.URLs = s.Nodes()
-	if s.shared != nil && s.shared.region != nil {
-		cfg.HTTPClient = s.shared.region
+	if s.shared != nil && s.shared.regionClient != nil {
+		cfg.HTTPClient = s.shared.regionClient
 	}
 
 	cfg.UserAgent = cmp.Or(cfg.UserAgent, "bizra-hook")

@@ -19,12 +19,12 @@ func TestCurrent_IsSharedUntilFileChanges(t *testing.T) {
 		return now
 	}
 
-	home.shared.settle = time.Hour
+	home.shared.settleTime = time.Hour
 	if first := current(); current() == first {
 		t.Error("settings from files that have just changed are shared, want them read again")
 	}
 
-	home.shared.settle = -time.Hour
+	home.shared.settleTime = -time.Hour
 	for _, file := range []string{
 		FileConfig, FileSecret, FilePolicy, FileBuiltIn, FileApprover, FileApprover + ".pub", FileReceiver, FileTeam,
 		FileRules, FileModels, fileSigned,

@@ -47,20 +47,20 @@ const (
 
 const signedDomain = "bizra-hook-settings-v1:"
 
-// values has the value of each setting by its name. A setting with its strictest value has "".
-type values map[string]string
+// settingValues has the value of each setting by its name. A setting with its strictest value has "".
+type settingValues map[string]string
 
-// withdrawable lists the settings that anybody may set to their strictest value.
-func withdrawable() []string {
+// withdrawableSettings lists the settings that anybody may set to their strictest value.
+func withdrawableSettings() []string {
 	return []string{SettingMode, SettingOnPass, SettingRecord, SettingReceiver}
 }
 
 // signedSettings is the text that the approver signs.
 type signedSettings struct {
-	Serial   uint64  `json:"serial"`
-	Settings values  `json:"settings"`
-	Rules    *Policy `json:"rules"`
-	Team     *origin `json:"team,omitempty"` // with it, the operators' rules count instead of Rules
+	Serial   uint64        `json:"serial"`
+	Settings settingValues `json:"settings"`
+	Rules    *Policy       `json:"rules"`
+	Team     *trustRoot    `json:"team,omitempty"` // with it, the operators' rules count instead of Rules
 
 	file signedFile // zero before the first signature
 }
@@ -86,12 +86,12 @@ func parseSigned(data []byte) *signedSettings {
 	if json.Unmarshal(file.Signed, &signed) != nil || signed.Rules == nil || signed.Settings == nil {
 		return nil
 	}
-	if signed.strictest(Config{}).withDefaults().Validate() != nil {
+	if signed.strictestConfig(Config{}).withDefaults().Validate() != nil {
 		return nil
 	}
 
 	// Anybody can write this list, so only the names that anybody may withdraw count.
-	file.Withdrawn = slices.DeleteFunc(withdrawable(), func(name string) bool {
+	file.Withdrawn = slices.DeleteFunc(withdrawableSettings(), func(name string) bool {
 		return !slices.Contains(file.Withdrawn, name)
 	})
 	for _, name := range file.Withdrawn {
@@ -100,8 +100,8 @@ func parseSigned(data []byte) *signedSettings {
 	return &signed
 }
 
-// strictest returns a configuration with the signed nodes, names and retention, and the strictest of each choice.
-func (s *signedSettings) strictest(config Config) Config {
+// strictestConfig returns a configuration with the signed nodes, names and retention, and the strictest of each choice.
+func (s *signedSettings) strictestConfig(config Config) Config {
 	config.Mode = Enforce
 	config.OnPass = PassDefer
 	config.Record = RecordDigest
@@ -113,8 +113,8 @@ func (s *signedSettings) strictest(config Config) Config {
 	return config
 }
 
-// replaces reports whether s is newer than old and has the same key.
-func (s *signedSettings) replaces(old *signedSettings) bool {
+// supersedes reports whether s is newer than old and has the same key.
+func (s *signedSettings) supersedes(old *signedSettings) bool {
 	switch {
 	case old == nil:
 		return true
@@ -133,35 +133,35 @@ func (s *signedSettings) replaces(old *signedSettings) bool {
 	return len(s.file.Withdrawn) > len(old.file.Withdrawn)
 }
 
-// seenSignature has the newest signed settings that a process has seen. They must not be changed.
-type seenSignature struct {
+// signatureCache has the newest signed settings that a process has seen. They must not be changed.
+type signatureCache struct {
 	mu     sync.Mutex
-	newest *signedSettings
+	latest *signedSettings
 	text   []byte
 }
 
 // load returns the newest signed settings of a home, or nil. If no file has them any more, it writes them again for
 // other processes.
-func (m *seenSignature) load(dir string) *signedSettings {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (c *signatureCache) load(dir string) *signedSettings {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	stored := false
 	for _, path := range signedPaths(dir) {
 		text, _ := homefile.ReadBounded(path) // another copy may be whole
-		if m.newest != nil && bytes.Equal(text, m.text) {
+		if c.latest != nil && bytes.Equal(text, c.text) {
 			stored = true
-		} else if s := parseSigned(text); s != nil && s.replaces(m.newest) {
-			m.newest = s
-			m.text = text
+		} else if s := parseSigned(text); s != nil && s.supersedes(c.latest) {
+			c.latest = s
+			c.text = text
 			stored = true
 		}
 	}
 
-	if m.newest != nil && !stored {
-		_ = saveSigned(dir, m.newest.file) // this process still has them
+	if c.latest != nil && !stored {
+		_ = saveSigned(dir, c.latest.file) // this process still has them
 	}
-	return m.newest
+	return c.latest
 }
 
 // signedPaths returns the files with the signed settings of a home. The first one is outside of it.
@@ -170,15 +170,15 @@ func signedPaths(dir string) []string {
 		dir = abs
 	}
 	inside := filepath.Join(dir, fileSigned)
-	copies := signedCopies()
+	copies := externalStateDir()
 	if copies == "" {
 		return []string{inside}
 	}
 	return []string{filepath.Join(copies, homefile.ShortDigest([]byte(dir))+".json"), inside}
 }
 
-// signedCopies returns the folder with the signed settings of all homes, or "" if the user has no home folder.
-func signedCopies() string {
+// externalStateDir returns the folder with the signed settings of all homes, or "" if the user has no home folder.
+func externalStateDir() string {
 	user, err := os.UserHomeDir()
 	if err != nil {
 		return ""
@@ -204,11 +204,11 @@ func ForgetSignature(dir string) (err error) {
 	for _, path := range signedPaths(dir) {
 		err = errors.Join(err, durable.RemoveIfExists(path))
 	}
-	return errors.Join(err, os.RemoveAll(chainsOutside(dir)))
+	return errors.Join(err, os.RemoveAll(externalChainsDir(dir)))
 }
 
-// describe returns the setting in a file, or "" if there is no such file.
-func (s *Settings) describe(file string, setting func([]byte) string) string {
+// describeFile returns the setting in a file, or "" if there is no such file.
+func (s *Settings) describeFile(file string, setting func([]byte) string) string {
 	text, err := homefile.ReadBounded(s.Path(file))
 	if errors.Is(err, fs.ErrNotExist) {
 		return ""
@@ -244,20 +244,20 @@ func teamSetting(data []byte) string {
 
 // applySignature replaces s.Config, which is that of the file, by the active configuration. Only [load] calls it.
 func (s *Settings) applySignature() {
-	s.signed = s.shared.seen.load(s.Dir)
+	s.signed = s.shared.signatures.load(s.Dir)
 	if s.signed == nil && homefile.Missing(s.ApproverPath()) {
 		return
 	}
 
-	s.found = s.valuesInFiles()
+	s.fileValues = s.valuesInFiles()
 	if s.signed == nil {
-		s.signed = s.beforeFirstSignature()
+		s.signed = s.implicitSignedSettings()
 	}
 	s.applyDocuments(s.signed.Settings)
 
 	// While any change of the settings or the rules lacks its signature, the rules are enforced.
-	if len(s.changed()) > 0 {
-		s.Config = s.signed.strictest(s.Config)
+	if len(s.changedSettings()) > 0 {
+		s.Config = s.signed.strictestConfig(s.Config)
 	} else if s.Config.Mode == Observe {
 		if policy, _ := s.PolicyOrDefault(); policy.Floor != nil {
 			s.Config.Mode = Enforce
@@ -265,10 +265,10 @@ func (s *Settings) applySignature() {
 	}
 }
 
-// beforeFirstSignature returns what counts as signed if there is an approver key that has signed nothing.
-func (s *Settings) beforeFirstSignature() *signedSettings {
-	signed := &signedSettings{Settings: maps.Clone(s.found), Rules: DefaultPolicy()}
-	unset := append(withdrawable(), SettingTeam, SettingOwnRules, SettingModels, SettingKeep, SettingArchive)
+// implicitSignedSettings returns what counts as signed if there is an approver key that has signed nothing.
+func (s *Settings) implicitSignedSettings() *signedSettings {
+	signed := &signedSettings{Settings: maps.Clone(s.fileValues), Rules: DefaultPolicy()}
+	unset := append(withdrawableSettings(), SettingTeam, SettingOwnRules, SettingModels, SettingKeep, SettingArchive)
 	for _, name := range unset {
 		signed.Settings[name] = ""
 	}
@@ -279,7 +279,7 @@ func (s *Settings) beforeFirstSignature() *signedSettings {
 }
 
 // valuesInFiles returns the settings in s.Config and in the other files of the home, whether they are signed or not.
-func (s *Settings) valuesInFiles() values {
+func (s *Settings) valuesInFiles() settingValues {
 	unless := func(value, strictest string) string {
 		if value == strictest {
 			return ""
@@ -291,7 +291,7 @@ func (s *Settings) valuesInFiles() values {
 		return "with digest " + homefile.ShortDigest(append(private, public...))
 	}
 
-	return values{
+	return settingValues{
 		SettingMode:     unless(s.Config.Mode, Enforce),
 		SettingOnPass:   unless(s.Config.OnPass, PassDefer),
 		SettingRecord:   unless(s.Config.Record, RecordDigest),
@@ -300,11 +300,11 @@ func (s *Settings) valuesInFiles() values {
 		SettingPerson:   s.Config.Person,
 		SettingKeep:     s.Config.Keep,
 		SettingArchive:  s.Config.Archive,
-		SettingReceiver: s.describe(FileReceiver, ReceiverSetting),
+		SettingReceiver: s.describeFile(FileReceiver, ReceiverSetting),
 		SettingTeam:     s.team.setting,
 		SettingOwnRules: s.ownRules.text,
-		SettingModels:   documentSetting(s.Path(FileModels), models.Parse),
-		SettingApprover: s.describe(FileApprover, approverSetting),
+		SettingModels:   readDocumentSetting(s.Path(FileModels), models.Parse),
+		SettingApprover: s.describeFile(FileApprover, approverSetting),
 	}
 }
 
@@ -319,15 +319,15 @@ type Change struct {
 	Found   string `json:"found"`
 }
 
-func (s *Settings) changed() (all []Change) {
-	for _, name := range slices.Sorted(maps.Keys(s.found)) {
+func (s *Settings) changedSettings() (all []Change) {
+	for _, name := range slices.Sorted(maps.Keys(s.fileValues)) {
 		signed := s.signed.Settings[name]
-		found := s.found[name]
+		found := s.fileValues[name]
 		switch {
 		case signed == found || s.isTightened(name):
 		case name == SettingOwnRules: // only some of their changes need a signature; see [Settings.Unsigned]
 		case IsDocument(name):
-			all = append(all, Change{Setting: name, Found: documentChange(signed, found)})
+			all = append(all, Change{Setting: name, Found: describeDocumentChange(signed, found)})
 		default:
 			all = append(all, Change{Setting: name, Signed: signed, Found: found})
 		}
@@ -338,14 +338,14 @@ func (s *Settings) changed() (all []Change) {
 // isTightened reports whether a setting has gone back to its strictest value, which needs no signature. A deleted
 // receiver does not count, unless [Home.Withdraw] names it.
 func (s *Settings) isTightened(name string) bool {
-	wentBack := s.found[name] == "" && s.signed.Settings[name] != ""
-	return wentBack && name != SettingReceiver && slices.Contains(withdrawable(), name)
+	wentBack := s.fileValues[name] == "" && s.signed.Settings[name] != ""
+	return wentBack && name != SettingReceiver && slices.Contains(withdrawableSettings(), name)
 }
 
 // Unsigned returns the changes that are not active without the approver's signature. policy is the result of
 // [Settings.Policy], or nil to ignore the rules.
 func (s *Settings) Unsigned(policy *Policy) []Change {
-	all := s.changed()
+	all := s.changedSettings()
 	if policy == nil {
 		return all
 	}
@@ -355,15 +355,15 @@ func (s *Settings) Unsigned(policy *Policy) []Change {
 			all = append(all, Change{Setting: setting, Found: "removed or changed: " + strings.Join(lost, ", ")})
 		}
 	}
-	add(SettingRules, policy.lost)
-	add(SettingOwnRules, policy.ownRulesLost)
+	add(SettingRules, policy.missingRules)
+	add(SettingOwnRules, policy.missingOwnRules)
 	return all
 }
 
 // ToSign is [Settings.Unsigned] with the person's new rules. Those are active, but any program could remove them.
 func (s *Settings) ToSign(policy *Policy) []Change {
 	all := s.Unsigned(policy)
-	if s.ownRulesChanged() && len(policy.ownRulesLost) == 0 {
+	if s.ownRulesChanged() && len(policy.missingOwnRules) == 0 {
 		all = append(all, Change{Setting: SettingOwnRules, Found: FileRules + " has changed, but no " +
 			"rules were removed"})
 	}
@@ -373,14 +373,14 @@ func (s *Settings) ToSign(policy *Policy) []Change {
 // teamFile is what [FileTeam] says, whether it is signed or not.
 type teamFile struct {
 	setting string
-	origin  *origin // nil if the file is missing or damaged
+	root    *trustRoot // nil if the file is missing or damaged
 }
 
 // readTeam reads the file once, so that the approver signs the very origin that the setting shows.
 func (s *Settings) readTeam() (team teamFile) {
-	team.setting = s.describe(FileTeam, func(text []byte) string {
-		if json.Unmarshal(text, &team.origin) != nil {
-			team.origin = nil
+	team.setting = s.describeFile(FileTeam, func(text []byte) string {
+		if json.Unmarshal(text, &team.root) != nil {
+			team.root = nil
 		}
 		return teamSetting(text)
 	})
@@ -418,16 +418,16 @@ func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
 	}
 
 	// Another process may have signed since this one read the home.
-	was := cmp.Or(h.shared.seen.load(h.Dir), h.signed)
-	next := signedSettings{Serial: was.Serial + 1, Settings: maps.Clone(was.Settings), Rules: was.Rules, Team: was.Team}
+	previous := cmp.Or(h.shared.signatures.load(h.Dir), h.signed)
+	next := signedSettings{Serial: previous.Serial + 1, Settings: maps.Clone(previous.Settings), Rules: previous.Rules, Team: previous.Team}
 	if rules != nil {
 		next.Rules = cmp.Or(rules.reported, rules)
 	}
 	if slices.Contains(names, SettingTeam) {
-		next.Team = h.team.origin
+		next.Team = h.team.root
 	}
 	for _, name := range names {
-		next.Settings[name] = h.found[name]
+		next.Settings[name] = h.fileValues[name]
 	}
 
 	data, err := json.Marshal(next)
@@ -454,7 +454,7 @@ func (h *Home) Withdraw(names ...string) error {
 
 	file := h.signed.file
 	var withdrawn []string
-	for _, name := range withdrawable() {
+	for _, name := range withdrawableSettings() {
 		if h.isTightened(name) || slices.Contains(names, name) || slices.Contains(file.Withdrawn, name) {
 			withdrawn = append(withdrawn, name)
 		}
@@ -478,7 +478,7 @@ func (h *Home) SignLayer(key pci.Signer, rules *Policy, written effect.Layer) er
 	}
 
 	sameConstitution := rules.Hash == h.signed.Rules.Hash
-	for _, lost := range rules.lacks(h.signed.Rules) {
+	for _, lost := range rules.missingFrom(h.signed.Rules) {
 		layer, _ := effect.SplitName(lost)
 		if sameConstitution {
 			layer = effect.RegionLayer // a lost label does not name its layer

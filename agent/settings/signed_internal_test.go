@@ -22,7 +22,7 @@ func TestSignature_OfAnotherKeyIsRejected(t *testing.T) {
 		t.Errorf("signing with another key: %v, want %v", err, ErrOtherApprover)
 	}
 
-	data := homefile.Marshal(signedSettings{Serial: 99, Settings: home.found, Rules: DefaultPolicy()})
+	data := homefile.Marshal(signedSettings{Serial: 99, Settings: home.fileValues, Rules: DefaultPolicy()})
 	signature, err := other.Sign(append([]byte(signedDomain), data...))
 	check.NoError(t, err)
 	public := other.Public()

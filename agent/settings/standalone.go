@@ -53,9 +53,9 @@ func OpenStandalone(dir string, agent Standalone) (*Home, error) {
 	if home.Protected() || (home.IsStandalone() && home.Config.Nodes[0] != agent.URL) {
 		return nil, fmt.Errorf("%s contains records for a different region: choose an empty directory", dir)
 	}
-	home.shared.region = agent.Client
+	home.shared.regionClient = agent.Client
 	home.shared.callKey = agent.CallKey
-	home.shared.invited = &origin{Region: agent.Region, Document: agent.Document.Canonical()}
+	home.shared.invitationRoot = &trustRoot{Region: agent.Region, Document: agent.Document.Canonical()}
 	return home, nil
 }
 
@@ -64,7 +64,7 @@ func (s *Settings) IsStandalone() bool { return s.Config.Standalone && !s.Protec
 
 // IsDisposable reports whether the home may vanish with all records that wait in it, as a container's home does. Its
 // agent can change the configuration, so the invitation with which this process has opened the home counts too.
-func (s *Settings) IsDisposable() bool { return s.shared.invited != nil || s.IsStandalone() }
+func (s *Settings) IsDisposable() bool { return s.shared.invitationRoot != nil || s.IsStandalone() }
 
 // BelongsTo reports whether the home has the id and the key of an agent.
 func (s *Settings) BelongsTo(agent Standalone) bool {
@@ -98,7 +98,7 @@ func (h *Home) GiveTo(agent Standalone) error {
 // Nodes returns the URLs by which this process reaches the region. A person who opens the volume of a container does
 // not use the container's access, but $BIZRA_NODE, or else the service of `bizra up`.
 func (s *Settings) Nodes() []string {
-	if !s.IsStandalone() || s.shared.region != nil {
+	if !s.IsStandalone() || s.shared.regionClient != nil {
 		return s.Config.Nodes
 	}
 

@@ -13,7 +13,7 @@ import (
 
 // openLocal opens a local home in the first of the places for a user's home. It fails if other rules may be meant,
 // because those could be stricter than the default ones.
-func openLocal(places []string) (*homedir.Home, error) {
+func openLocal(candidates []string) (*homedir.Home, error) {
 	// A deployment whose secret is missing often has the variable with an empty value.
 	for _, name := range []string{connect.InvitationEnv, envOutbox} {
 		if _, isSet := os.LookupEnv(name); isSet {
@@ -21,7 +21,7 @@ func openLocal(places []string) (*homedir.Home, error) {
 				"or set %s to an invitation code from `bizra invite agent`", name, connect.InvitationEnv)
 		}
 	}
-	for _, dir := range places {
+	for _, dir := range candidates {
 		if err := settings.CheckNeverSetUp(dir); err != nil {
 			return nil, fmt.Errorf("local mode is disabled because %w: run `bizra up` to repair that setup", err)
 		}
@@ -34,12 +34,12 @@ func openLocal(places []string) (*homedir.Home, error) {
 	}
 
 	err := errors.New("the current user has no home directory")
-	if len(places) > 0 {
-		err = settings.MakeLocal(places[0])
+	if len(candidates) > 0 {
+		err = settings.MakeLocal(candidates[0])
 	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the local audit log: %w: set %s to a writable directory",
 			err, userhome.Env)
 	}
-	return homedir.Open(places[0])
+	return homedir.Open(candidates[0])
 }

@@ -135,7 +135,7 @@ func TestLocalMode_DoesNotHideInstalledService(t *testing.T) {
 	noError(t, os.WriteFile(installed.Path(settings.FileConfig), homefile.Marshal(edited), 0o600))
 
 	g := Open(t.Context(), io.Discard, Options{Local: true})
-	noError(t, g.lastFault())
+	noError(t, g.lastSetupError())
 	if g.home.Dir != installed.Dir || g.home.IsLocal() {
 		t.Errorf("the guard uses %s (local: %v), want the installed %s", g.home.Dir, g.home.IsLocal(), installed.Dir)
 	}

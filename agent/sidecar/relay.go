@@ -91,8 +91,8 @@ func problemOfJoin(err error) *wire.Problem {
 	if errors.Is(err, connect.ErrUnreachable) {
 		return newProblem(http.StatusServiceUnavailable, err)
 	}
-	if ended, isProblem := errors.AsType[*wire.Problem](err); isProblem {
-		return ended
+	if problem, isProblem := errors.AsType[*wire.Problem](err); isProblem {
+		return problem
 	}
 	return newProblem(http.StatusBadRequest, err)
 }

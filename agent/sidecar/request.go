@@ -32,11 +32,11 @@ type request struct {
 	call   policy.Call
 	result govern.Result
 	size   int
-	fault  error // the fields before the fault are set, so that the request can still be answered
+	err    error // the fields before the fault are set, so that the request can still be answered
 }
 
-// answer is a line of the output.
-type answer struct {
+// response is a line of the output.
+type response struct {
 	ID       json.RawMessage `json:"id"`
 	Decision string          `json:"decision"`
 	Rule     string          `json:"rule,omitempty"`
@@ -51,19 +51,19 @@ type answer struct {
 	Retryable bool `json:"retryable,omitempty"`
 }
 
-func parse(line []byte) *request {
+func parseRequest(line []byte) *request {
 	r := &request{size: len(line)}
 
 	// A region does not take null as the disclosure of a call without arguments.
 	r.call.Input, _ = policy.ParseInput([]byte("{}"))
 
 	// Even a line that is too long is decoded, because its answer needs the id.
-	r.fault = r.decode(line)
+	r.err = r.decode(line)
 	if len(line) > lineBytesMax {
-		r.fault = fmt.Errorf("the line exceeds the limit of %d bytes: pass large data in a file", lineBytesMax)
+		r.err = fmt.Errorf("the line exceeds the limit of %d bytes: pass large data in a file", lineBytesMax)
 	}
-	if r.fault == nil {
-		r.fault = r.validate()
+	if r.err == nil {
+		r.err = r.validate()
 	}
 	return r
 }
@@ -113,7 +113,7 @@ func (r *request) decode(line []byte) (fault error) {
 		if string(fields[name]) == "null" {
 			continue
 		}
-		err := r.set(name, fields[name])
+		err := r.decodeField(name, fields[name])
 		if err != nil && fault == nil {
 			fault = fmt.Errorf("field %.40q: %w", name, err)
 		}
@@ -121,31 +121,31 @@ func (r *request) decode(line []byte) (fault error) {
 	return fault
 }
 
-// set decodes one field of the line.
-func (r *request) set(name string, value json.RawMessage) (err error) {
+// decodeField decodes one field of the line.
+func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 	switch name {
 	case "id":
-		r.id, err = idOf(value)
+		r.id, err = parseID(value)
 	case "op":
-		r.op, err = stringOf(value, textBytesMax)
+		r.op, err = parseString(value, textBytesMax)
 	case "agent":
-		r.call.Agent, err = stringOf(value, textBytesMax)
+		r.call.Agent, err = parseString(value, textBytesMax)
 	case "session":
-		r.call.Session, err = stringOf(value, textBytesMax)
+		r.call.Session, err = parseString(value, textBytesMax)
 	case "conversation":
-		r.call.Conversation, err = stringOf(value, textBytesMax)
+		r.call.Conversation, err = parseString(value, textBytesMax)
 	case "step":
-		r.call.Step, err = stringOf(value, textBytesMax)
+		r.call.Step, err = parseString(value, textBytesMax)
 	case "call":
-		r.call.ID, err = stringOf(value, textBytesMax)
+		r.call.ID, err = parseString(value, textBytesMax)
 	case "tool":
-		r.call.Tool, err = stringOf(value, textBytesMax)
+		r.call.Tool, err = parseString(value, textBytesMax)
 	case "folder":
-		r.call.Dir, err = stringOf(value, textBytesMax)
+		r.call.Dir, err = parseString(value, textBytesMax)
 	case "text":
-		r.text, err = stringOf(value, maskBytesMax)
+		r.text, err = parseString(value, maskBytesMax)
 	case "prompt":
-		r.prompt, err = stringOf(value, lineBytesMax)
+		r.prompt, err = parseString(value, lineBytesMax)
 	case "input":
 		r.call.Input, err = policy.ParseInput(value)
 	case "context":
@@ -178,7 +178,7 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 	return err
 }
 
-func idOf(value json.RawMessage) (json.RawMessage, error) {
+func parseID(value json.RawMessage) (json.RawMessage, error) {
 	id, err := pci.Parse(value, pci.Limits{BytesMax: idBytesMax})
 	scalar := id.Kind() == pci.NumberKind || id.Kind() == pci.StringKind
 	if err != nil || !scalar {
@@ -187,7 +187,7 @@ func idOf(value json.RawMessage) (json.RawMessage, error) {
 	return value, nil
 }
 
-func stringOf(value json.RawMessage, bytesMax int) (string, error) {
+func parseString(value json.RawMessage, bytesMax int) (string, error) {
 	v, err := pci.Parse(value, pci.Limits{BytesMax: bytesMax})
 	if err != nil || v.Kind() != pci.StringKind {
 		return "", fmt.Errorf("must be a string of at most %d bytes", bytesMax)

@@ -47,13 +47,13 @@ type Sidecar struct {
 	hasRules   atomic.Bool  // of a container
 
 	// The fields below do not change after fault has become nil.
-	mu       sync.Mutex
-	fault    error     // why there is no home
-	failed   time.Time // when the last attempt to join ended
-	home     *homedir.Home
-	governor *govern.Governor
-	owner    *os.File          // see [govern.Governor.OwnCalls]
-	agent    *connect.Instance // of a container
+	mu         sync.Mutex
+	setupErr   error     // why there is no home
+	lastJoinAt time.Time // when the last attempt to join ended
+	home       *homedir.Home
+	governor   *govern.Governor
+	owner      *os.File          // see [govern.Governor.OwnCalls]
+	agent      *connect.Instance // of a container
 }
 
 // Options are the choices for [Open].
@@ -69,7 +69,7 @@ type Options struct {
 func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
 	s := &Sidecar{log: log}
 	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
-	s.fault = s.open(ctx, takeInvitation(), opts)
+	s.setupErr = s.open(ctx, takeInvitation(), opts)
 
 	// The lock passes to the goroutine, so that calls and Close wait for its attempt, but an MCP server starts at once.
 	if s.join != nil {
@@ -77,41 +77,41 @@ func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
 		s.background.Go(func() {
 			defer s.mu.Unlock()
 			s.tryToJoin()
-			if s.fault != nil {
-				s.Warn("denying all calls until this is resolved: %v", s.fault)
+			if s.setupErr != nil {
+				s.Warn("denying all calls until this is resolved: %v", s.setupErr)
 			}
 		})
 		return s
 	}
 
 	// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first call.
-	if s.fault != nil && !errors.Is(s.fault, errNotSetUp) {
-		s.Warn("denying all calls: %v", s.fault)
+	if s.setupErr != nil && !errors.Is(s.setupErr, errNotSetUp) {
+		s.Warn("denying all calls: %v", s.setupErr)
 	}
 	return s
 }
 
 // open opens the user's home, or else prepares to join with an invitation. Local mode comes last.
-func (s *Sidecar) open(ctx context.Context, lineOrFile string, opts Options) (err error) {
+func (s *Sidecar) open(ctx context.Context, invitation string, opts Options) (err error) {
 	named, _ := userhome.ForHook("guard") // a container may have no home folder
 	user, _ := os.UserHomeDir()
 
 	// An empty BIZRA_HOME must not hide the service.
-	places := []string{named, filepath.Join(user, ".bizra")}
-	places = slices.DeleteFunc(places, func(dir string) bool { return !filepath.IsAbs(dir) })
-	if s.home, err = openInstalled(places); err != nil {
+	candidates := []string{named, filepath.Join(user, ".bizra")}
+	candidates = slices.DeleteFunc(candidates, func(dir string) bool { return !filepath.IsAbs(dir) })
+	if s.home, err = openInstalled(candidates); err != nil {
 		return err
 	}
 
 	switch {
 	case s.home != nil:
-		if lineOrFile != "" {
+		if invitation != "" {
 			s.Warn("ignoring %s because bizra is already set up in %s", connect.InvitationEnv, s.home.Dir)
 		}
-	case lineOrFile != "":
-		return s.prepareToJoin(ctx, lineOrFile)
+	case invitation != "":
+		return s.prepareToJoin(ctx, invitation)
 	case opts.Local:
-		if s.home, err = openLocal(places); err != nil {
+		if s.home, err = openLocal(candidates); err != nil {
 			return err
 		}
 		s.Warn("local mode: using the default rules; the audit log stays in %s until you run `bizra up`", s.home.Dir)
@@ -122,14 +122,14 @@ func (s *Sidecar) open(ctx context.Context, lineOrFile string, opts Options) (er
 			errNotSetUp, connect.InvitationEnv)
 	}
 
-	s.begin(ctx)
+	s.startGovernor(ctx)
 	return nil
 }
 
 // openInstalled opens the first home that is set up, or returns nil. A local home does not count, because one program's
 // choice must not let the calls of others run.
-func openInstalled(places []string) (*homedir.Home, error) {
-	for _, dir := range places {
+func openInstalled(candidates []string) (*homedir.Home, error) {
+	for _, dir := range candidates {
 		if !exists(dir, settings.FileConfig) {
 			continue
 		}
@@ -141,8 +141,8 @@ func openInstalled(places []string) (*homedir.Home, error) {
 }
 
 // prepareToJoin sets s.join.
-func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile string) error {
-	box, err := newContainer(lineOrFile)
+func (s *Sidecar) prepareToJoin(ctx context.Context, invitation string) error {
+	box, err := newContainer(invitation)
 	if err != nil {
 		return err
 	}
@@ -157,15 +157,15 @@ func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile string) error {
 
 	s.join = func() (err error) {
 		if s.agent, s.home, err = box.join(ctx); err == nil {
-			s.begin(ctx)
+			s.startGovernor(ctx)
 		}
 		return err
 	}
 	return nil
 }
 
-// begin starts to work with the home.
-func (s *Sidecar) begin(ctx context.Context) {
+// startGovernor starts to work with the home.
+func (s *Sidecar) startGovernor(ctx context.Context) {
 	s.governor = govern.New(s.home)
 
 	var err error
@@ -176,34 +176,34 @@ func (s *Sidecar) begin(ctx context.Context) {
 	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
 	// The same goes for the service that takes over a local home.
 	if !exists(s.home.Dir, settings.FileServiceLock) && !s.home.IsLocal() {
-		s.background.Go(func() { s.submit(ctx) })
+		s.background.Go(func() { s.drainOutbox(ctx) })
 	}
 }
 
 // tryToJoin makes one attempt. The caller holds mu.
 func (s *Sidecar) tryToJoin() {
-	s.fault = s.join()
-	s.failed = time.Now()
+	s.setupErr = s.join()
+	s.lastJoinAt = time.Now()
 }
 
 // awaitHome returns nil if there is a home. A container that has not joined yet tries again.
 func (s *Sidecar) awaitHome() error {
-	asked := time.Now()
+	calledAt := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	// Calls that have waited for the same attempt share its result. Otherwise their timeouts would add up.
-	if s.fault != nil && s.join != nil && s.failed.Before(asked) {
+	if s.setupErr != nil && s.join != nil && s.lastJoinAt.Before(calledAt) {
 		s.tryToJoin()
 	}
-	return s.fault
+	return s.setupErr
 }
 
-// lastFault is like awaitHome, but begins no attempt.
-func (s *Sidecar) lastFault() error {
+// lastSetupError is like awaitHome, but begins no attempt.
+func (s *Sidecar) lastSetupError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.fault
+	return s.setupErr
 }
 
 func exists(dir, name string) bool {
@@ -211,35 +211,35 @@ func exists(dir, name string) bool {
 	return err == nil
 }
 
-// submit submits the outbox until the context ends. It reports only the first fault of a series.
-func (s *Sidecar) submit(ctx context.Context) {
+// drainOutbox submits the outbox until the context ends. It reports only the first fault of a series.
+func (s *Sidecar) drainOutbox(ctx context.Context) {
 	failing := false
 	report := func(err error) {
 		if err != nil && !failing && ctx.Err() == nil {
-			s.Warn("records are queued in %s until the region accepts them: %v", s.home.Dir, s.plain(err))
+			s.Warn("records are queued in %s until the region accepts them: %v", s.home.Dir, s.simplifyNetworkError(err))
 		}
 		failing = err != nil
 	}
 	report(s.governor.Drain(ctx, report))
 }
 
-// plain shortens an error of the network in a container. Its text has a made-up URL, which would mislead the reader.
-func (s *Sidecar) plain(err error) error {
-	if _, isOfNetwork := errors.AsType[*url.Error](err); isOfNetwork && s.agent != nil {
-		return errNoAnswer
+// simplifyNetworkError shortens an error of the network in a container. Its text has a made-up URL, which would mislead the reader.
+func (s *Sidecar) simplifyNetworkError(err error) error {
+	if _, isNetworkError := errors.AsType[*url.Error](err); isNetworkError && s.agent != nil {
+		return errNoResponse
 	}
 	return err
 }
 
-var errNoAnswer = errors.New("the region is not responding")
+var errNoResponse = errors.New("the region is not responding")
 
 // Warn writes a line for the user to the log.
 func (s *Sidecar) Warn(format string, args ...any) {
 	_, _ = fmt.Fprintf(s.log, "bizra: "+format+"\n", args...) // there is no other place to report to
 }
 
-// name returns the agent that signs for a program. It is never an agent CLI, whose record and quota are its own.
-func (s *Sidecar) name(claimed string) string {
+// signingAgent returns the agent that signs for a program. It is never an agent CLI, whose record and quota are its own.
+func (s *Sidecar) signingAgent(claimed string) string {
 	if s.agent != nil {
 		return s.agent.Name
 	}
@@ -255,8 +255,8 @@ func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	own := *c
 	err := s.awaitHome()
 	if err == nil {
-		own.Agent = s.name(c.Agent)
-		err = s.ready(ctx, own.Agent)
+		own.Agent = s.signingAgent(c.Agent)
+		err = s.prepareAgent(ctx, own.Agent)
 	}
 	if err != nil {
 		return govern.Decision{
@@ -285,18 +285,18 @@ func (s *Sidecar) Bundle(ctx context.Context, ticket *record.Ticket) ([]byte, er
 
 // isOutage reports whether a container could not join or read its rules because the region was unavailable.
 func isOutage(err error) bool {
-	if problem, answered := errors.AsType[*wire.Problem](err); answered {
+	if problem, isProblem := errors.AsType[*wire.Problem](err); isProblem {
 		return outbox.IsTemporary(problem)
 	}
 
 	causes := []error{
-		connect.ErrUnreachable, connect.ErrUndecided, connect.ErrNotJoined, errNoAnswer, context.DeadlineExceeded,
+		connect.ErrUnreachable, connect.ErrUndecided, connect.ErrNotJoined, errNoResponse, context.DeadlineExceeded,
 	}
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
-// ready returns an error unless there is a key and room for the agent, and there are rules.
-func (s *Sidecar) ready(ctx context.Context, agent string) error {
+// prepareAgent returns an error unless there is a key and room for the agent, and there are rules.
+func (s *Sidecar) prepareAgent(ctx context.Context, agent string) error {
 	if s.agent == nil {
 		return cmp.Or(s.home.AddAgent(agent), s.home.Outbox().CheckRoomFor(agent))
 	}
@@ -306,7 +306,7 @@ func (s *Sidecar) ready(ctx context.Context, agent string) error {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := s.home.AwaitRules(ctx); err != nil {
-			return fmt.Errorf("no rules have been loaded yet: %w", s.plain(err))
+			return fmt.Errorf("no rules have been loaded yet: %w", s.simplifyNetworkError(err))
 		}
 		s.hasRules.Store(true)
 	}
@@ -316,11 +316,11 @@ func (s *Sidecar) ready(ctx context.Context, agent string) error {
 // After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has
 // ended.
 func (s *Sidecar) After(ctx context.Context, c *policy.Call, r govern.Result) error {
-	if err := s.lastFault(); err != nil {
+	if err := s.lastSetupError(); err != nil {
 		return err
 	}
 	own := *c
-	own.Agent = s.name(c.Agent)
+	own.Agent = s.signingAgent(c.Agent)
 	return s.governor.After(context.WithoutCancel(ctx), &own, r)
 }
 
@@ -338,10 +338,10 @@ func (s *Sidecar) Prompt(ctx context.Context, session record.Session, message st
 
 // End is [govern.Governor.End]. It records the end even if the context has ended.
 func (s *Sidecar) End(ctx context.Context, session record.Session) error {
-	if s.lastFault() != nil {
+	if s.lastSetupError() != nil {
 		return nil //nolint:nilerr // no call has run
 	}
-	session.Agent = s.name(session.Agent)
+	session.Agent = s.signingAgent(session.Agent)
 	if s.home.AddAgent(session.Agent) != nil {
 		session.Agent = "" // the limit on names holds here too
 	}
@@ -351,7 +351,7 @@ func (s *Sidecar) End(ctx context.Context, session record.Session) error {
 // Close submits the outbox, unless a service does, even if the context has ended. Call it after the last End.
 // An error says how many records still wait; they are not lost.
 func (s *Sidecar) Close(ctx context.Context) error {
-	fault := s.lastFault() // an attempt to join that was cut off could leave a lease behind
+	setupErr := s.lastSetupError() // an attempt to join that was cut off could leave a lease behind
 	s.stop()
 	s.background.Wait()
 	if s.agent != nil {
@@ -360,7 +360,7 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	if s.owner != nil {
 		defer s.owner.Close()
 	}
-	if fault != nil || autostart.Running(filepath.Join(s.home.Dir, settings.FileServiceLock)) != 0 {
+	if setupErr != nil || autostart.Running(filepath.Join(s.home.Dir, settings.FileServiceLock)) != 0 {
 		return nil // Open or Before has reported it
 	}
 	if s.home.IsLocal() {
@@ -371,9 +371,9 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	defer cancel()
 
 	_, err := s.governor.Flush(ctx)
-	if errors.Is(s.plain(err), errNoAnswer) {
+	if errors.Is(s.simplifyNetworkError(err), errNoResponse) {
 		left, _ := s.home.Outbox().Len() // Flush has just counted them
-		err = outbox.NotSubmitted(left, errNoAnswer)
+		err = outbox.NotSubmitted(left, errNoResponse)
 	}
 	if err != nil {
 		return fmt.Errorf("%w. Unsubmitted records remain in %s and will be submitted on the next start",

@@ -30,19 +30,19 @@ import (
 // A reason that this program does not know goes down the same list. TestRefusal_NeverLosesRecord in
 // agent/integration has a row for each known one.
 
-// settle takes the region's results for the first envelopes of a queue. It finishes items, and begins a pause if one is
+// handleResults takes the region's results for the first envelopes of a queue. It finishes items, and begins a pause if one is
 // needed.
-func (sub *submitter) settle(queue *sessionQueue, results []wire.ProofResult) {
-	var died error // why the first envelope that must be signed again was refused
+func (sub *submitter) handleResults(queue *sessionQueue, results []wire.ProofResult) {
+	var deadCause error // why the first envelope that must be signed again was refused
 	var status *outcome.AgentStatus
-	diedWithEntry := false
+	deadHasEntry := false
 	for _, settled := range queue.chain.Settle(results, time.Now()) {
 		if settled.Receipt != nil && settled.Receipt.Agent != nil {
 			status = settled.Receipt.Agent
 		}
 
-		isItsItem := func(item *work) bool { return item.Seq == settled.ID.Seq && !item.finished }
-		at := slices.IndexFunc(queue.items, isItsItem)
+		matchesEnvelope := func(item *roundItem) bool { return item.Seq == settled.ID.Seq && !item.finished }
+		at := slices.IndexFunc(queue.items, matchesEnvelope)
 		if at < 0 || settled.Follows {
 			continue
 		}
@@ -50,52 +50,52 @@ func (sub *submitter) settle(queue *sessionQueue, results []wire.ProofResult) {
 		code, refusal := refusalOf(settled.ProofResult)
 		switch settled.Status {
 		case client.Dead:
-			died = cmp.Or(died, refusal)
-			diedWithEntry = diedWithEntry || (settled.Receipt != nil && settled.Receipt.Index != nil)
+			deadCause = cmp.Or(deadCause, refusal)
+			deadHasEntry = deadHasEntry || (settled.Receipt != nil && settled.Receipt.Index != nil)
 		case client.Undecided:
-			sub.settleUndecided(queue, settled.ProofResult, code, refusal)
+			sub.handleUndecided(queue, settled.ProofResult, code, refusal)
 		case client.Recorded, client.Invalid:
-			sub.settleDecided(queue, queue.items[at], &settled, refusal)
+			sub.handleDecided(queue, queue.items[at], &settled, refusal)
 		}
 	}
 
 	if status != nil {
-		sub.noteBreaker(queue.agent, status)
+		sub.storeBreaker(queue.agent, status)
 	}
 	queue.Outdated = queue.Outdated || queue.chain.Outdated()
-	if died != nil {
-		sub.countTry(queue, died, diedWithEntry)
+	if deadCause != nil {
+		sub.countRetry(queue, deadCause, deadHasEntry)
 	}
 }
 
-// countTry counts a round after which a queue must sign again, and stops a queue to which that happens again and again.
-func (sub *submitter) countTry(queue *sessionQueue, why error, hasEntry bool) {
+// countRetry counts a round after which a queue must sign again, and stops a queue to which that happens again and again.
+func (sub *submitter) countRetry(queue *sessionQueue, cause error, hasEntry bool) {
 	queue.Tries++
 	switch {
 	case queue.Tries < triesMax:
 	case queue.Tries == triesMax:
 		// The node that we ask may lag behind its leader. Give it time before any call is denied.
-		sub.pause(queue.agent, why, pauseRefused)
+		sub.pause(queue.agent, cause, pauseRefused)
 	default:
-		sub.deny(queue.agent, why, hasEntry)
+		sub.denyAgent(queue.agent, cause, hasEntry)
 	}
 }
 
-// settleUndecided begins the pause after a result that decides nothing.
-func (sub *submitter) settleUndecided(queue *sessionQueue, result wire.ProofResult, code pci.Code, refusal error) {
+// handleUndecided begins the pause after a result that decides nothing.
+func (sub *submitter) handleUndecided(queue *sessionQueue, result wire.ProofResult, code pci.Code, refusal error) {
 	switch {
 	case result.Receipt == nil && result.Problem == nil: // it was not sent, or the whole request failed
 	case refusal == nil:
 		sub.pause("", errors.New("the region has not returned a decision for a proof"), pauseUnreachable)
 	case code == pci.RejectRoleViolation:
 		// The agent has a new key. The region will never take what the old one has signed.
-		if key, err := sub.settings.Key(queue.agent); err == nil && queue.Signer != signerOf(key) {
+		if key, err := sub.settings.Key(queue.agent); err == nil && queue.Signer != keyID(key) {
 			queue.chain.Reset(queue.chain.Tip())
 			return
 		}
-		sub.deny(queue.agent, refusal, false)
-	case code == pci.RejectTimestampFuture || refusesRequests(refusal):
-		sub.deny(queue.agent, refusal, false)
+		sub.denyAgent(queue.agent, refusal, false)
+	case code == pci.RejectTimestampFuture || isPermanentRefusal(refusal):
+		sub.denyAgent(queue.agent, refusal, false)
 	case result.Receipt != nil && result.Receipt.Agent != nil: // the agent's quota
 		sub.pause(queue.agent, refusal, max(time.Until(result.Receipt.Agent.Until.Time()), pauseUnreachable))
 	default:
@@ -103,51 +103,51 @@ func (sub *submitter) settleUndecided(queue *sessionQueue, result wire.ProofResu
 	}
 }
 
-// settleDecided handles an envelope that has its entry, or will never get one. The refusal is nil if it was accepted.
-func (sub *submitter) settleDecided(
-	queue *sessionQueue, item *work, settled *client.Settlement[stepID], refusal error,
+// handleDecided handles an envelope that has its entry, or will never get one. The refusal is nil if it was accepted.
+func (sub *submitter) handleDecided(
+	queue *sessionQueue, item *roundItem, settled *client.Settlement[stepID], refusal error,
 ) {
 	hasEntry := settled.Status == client.Recorded
 
 	// A stand-in has nothing in it that could be left out.
 	if settled.ID.StandIn {
 		if refusal != nil {
-			sub.escalate(queue, refusal, hasEntry)
+			sub.handleRefusedStandIn(queue, refusal, hasEntry)
 			return
 		}
 		item.Proofs = append(item.Proofs, queue.proofOf(StateSuspended, settled.Receipt))
-		sub.delivered(queue, item)
+		sub.markDelivered(queue, item)
 		return
 	}
 
 	if !hasEntry {
-		sub.replace(queue, item, refusal)
+		sub.replaceWithStandIn(queue, item, refusal)
 		return
 	}
-	queue.noteProof(item, settled.Receipt)
+	queue.storeReceipt(item, settled.Receipt)
 
 	// The region counts what was spent only in steps that it accepts.
 	overBudget := settled.Receipt.Reason == outcome.ReasonBudgetExceeded
 	expected := settled.Receipt.Ruling != nil || item.Request != "" || overBudget
 	if refusal != nil && !item.unstored && (!expected || item.Spent != budget.Amount{}) {
-		sub.replace(queue, item, refusal)
+		sub.replaceWithStandIn(queue, item, refusal)
 		return
 	}
-	sub.delivered(queue, item)
+	sub.markDelivered(queue, item)
 }
 
-// escalate handles the refusal of a stand-in.
-func (sub *submitter) escalate(queue *sessionQueue, refusal error, hasEntry bool) {
-	if queue.Retreat == retreatDone {
-		sub.deny(queue.agent, refusal, hasEntry)
+// handleRefusedStandIn handles the refusal of a stand-in.
+func (sub *submitter) handleRefusedStandIn(queue *sessionQueue, refusal error, hasEntry bool) {
+	if queue.Fallback == fallbackTried {
+		sub.denyAgent(queue.agent, refusal, hasEntry)
 		return
 	}
-	queue.Retreat = retreatDue
+	queue.Fallback = fallbackDue
 }
 
-// replace gives up the step of an item. The next round signs a stand-in for it.
-func (sub *submitter) replace(queue *sessionQueue, item *work, why error) {
-	item.Problem = format.Truncate(why.Error(), store.ErrorMax)
+// replaceWithStandIn gives up the step of an item. The next round signs a stand-in for it.
+func (sub *submitter) replaceWithStandIn(queue *sessionQueue, item *roundItem, cause error) {
+	item.Problem = format.Truncate(cause.Error(), store.ErrorMax)
 	if item.unstored { // its call waits for the answer, and will not run
 		item.finished = true
 		return
@@ -162,11 +162,11 @@ func (sub *submitter) replace(queue *sessionQueue, item *work, why error) {
 	}
 }
 
-// delivered finishes an item that is in the ledger.
-func (sub *submitter) delivered(queue *sessionQueue, item *work) {
+// markDelivered finishes an item that is in the ledger.
+func (sub *submitter) markDelivered(queue *sessionQueue, item *roundItem) {
 	queue.Tries = 0
-	if queue.Retreat == retreatDone {
-		queue.Retreat = retreatNone
+	if queue.Fallback == fallbackTried {
+		queue.Fallback = fallbackNone
 	}
 	queue.Replaced = slices.DeleteFunc(queue.Replaced, func(seq uint64) bool { return seq == item.Seq })
 
@@ -175,17 +175,17 @@ func (sub *submitter) delivered(queue *sessionQueue, item *work) {
 	item.finished = true
 }
 
-// noteProof stores the receipt of an item's step.
-func (queue *sessionQueue) noteProof(item *work, receipt *outcome.Receipt) {
+// storeReceipt stores the receipt of an item's step.
+func (queue *sessionQueue) storeReceipt(item *roundItem, receipt *outcome.Receipt) {
 	item.Proofs = []store.Proof{queue.proofOf(item.Step.To, receipt)}
-	if queue.Begun == nil {
-		queue.Begun = map[uint64][]store.Proof{}
+	if queue.Proofs == nil {
+		queue.Proofs = map[uint64][]store.Proof{}
 	}
-	queue.Begun[item.Seq] = item.Proofs
+	queue.Proofs[item.Seq] = item.Proofs
 }
 
 func (queue *sessionQueue) proofOf(to string, r *outcome.Receipt) store.Proof {
-	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.name(), Reason: r.Reason}
+	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.ledgerSession(), Reason: r.Reason}
 	p.Verdict = r.Verdict
 	p.Earlier = cmp.Or(r.Retries, r.Repeats)
 	if r.Ruling != nil {
@@ -219,10 +219,10 @@ func refusalOf(r wire.ProofResult) (code pci.Code, err error) {
 	return code, err
 }
 
-// refusesRequests reports whether a node, or a proxy in front of it, has answered that repeating a request is useless.
-func refusesRequests(err error) bool {
-	problem, answered := errors.AsType[*wire.Problem](err)
-	if !answered {
+// isPermanentRefusal reports whether a node, or a proxy in front of it, has answered that repeating a request is useless.
+func isPermanentRefusal(err error) bool {
+	problem, isProblem := errors.AsType[*wire.Problem](err)
+	if !isProblem {
 		return false
 	}
 
@@ -236,29 +236,29 @@ func IsTemporary(err error) bool {
 	if paused, isPause := errors.AsType[*pausedError](err); isPause {
 		return !paused.denies
 	}
-	return !errors.Is(err, errRejected) && !refusesRequests(err)
+	return !errors.Is(err, errRejected) && !isPermanentRefusal(err)
 }
 
 // CauseOf returns the error that has paused the outbox. It returns any other error as it is.
 func CauseOf(err error) error {
 	if paused, isPause := errors.AsType[*pausedError](err); isPause {
-		return paused.why
+		return paused.cause
 	}
 	return err
 }
 
-// refusedRequest adds what to do to an error for which [refusesRequests] is true.
-func refusedRequest(err error) error {
+// explainRefusal adds what to do to an error for which [isPermanentRefusal] is true.
+func explainRefusal(err error) error {
 	// The service's tunnel says what to do.
-	if problem, answered := errors.AsType[*wire.Problem](err); answered && problem.Temporary() {
+	if problem, isProblem := errors.AsType[*wire.Problem](err); isProblem && problem.Temporary() {
 		return errors.New(problem.Detail)
 	}
 	return fmt.Errorf("the region's endpoint rejected this machine: check the address and the token (%w)", err)
 }
 
-// deny makes the records of an agent wait, and denies its calls until the region has taken one.
+// denyAgent makes the records of an agent wait, and denies its calls until the region has taken one.
 // With final, they are not sent again before a person has changed something, because each attempt would add an entry.
-func (sub *submitter) deny(agent string, why error, final bool) {
+func (sub *submitter) denyAgent(agent string, cause error, final bool) {
 	if known := sub.paused[agent]; known != nil && known.denies {
 		return
 	}
@@ -266,7 +266,7 @@ func (sub *submitter) deny(agent string, why error, final bool) {
 	const advice = "the region is rejecting records from %s: fix the cause, or send this error to an operator (%w)"
 	sub.paused[agent] = &pausedError{
 		until:  time.Now().Add(pauseRefused),
-		why:    fmt.Errorf(advice, agent, why),
+		cause:  fmt.Errorf(advice, agent, cause),
 		denies: true,
 		final:  final,
 	}

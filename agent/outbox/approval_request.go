@@ -31,18 +31,18 @@ func (o *Outbox) DeliverRequest(ctx context.Context, call string) (note store.Re
 	}
 }
 
-// noteDelivery notes what the region has answered to the request in a finished item.
-func noteDelivery(tx *store.Tx, item *store.Item) {
+// updateRequestNote notes what the region has answered to the request in a finished item.
+func updateRequestNote(tx *store.Tx, item *store.Item) {
 	note := tx.RequestNote(item.Request)
 	if note.Record != item.Record { // a later attempt has asked again
 		return
 	}
 
 	note.Queued = false
-	if answer := item.Proofs[0]; answer.Verdict == outcome.Held {
-		note.Entry = answer.Request
+	if proof := item.Proofs[0]; proof.Verdict == outcome.Held {
+		note.Entry = proof.Request
 	} else {
-		note.Refusal = cmp.Or(answer.Message, "the record was rejected: see `bizra status`")
+		note.Refusal = cmp.Or(proof.Message, "the record was rejected: see `bizra status`")
 	}
 	tx.PutRequestNote(item.Request, note)
 }

@@ -49,13 +49,13 @@ var ErrUndecided = errors.New("submission deferred")
 // pausedError says why items wait, and until when. It matches [ErrUndecided].
 type pausedError struct {
 	until time.Time
-	why   error
+	cause error
 
 	denies, final bool // as in [store.Pause]
 }
 
-func (e *pausedError) Error() string   { return ErrUndecided.Error() + ": " + e.why.Error() }
-func (e *pausedError) Unwrap() []error { return []error{ErrUndecided, e.why} }
+func (e *pausedError) Error() string   { return ErrUndecided.Error() + ": " + e.cause.Error() }
+func (e *pausedError) Unwrap() []error { return []error{ErrUndecided, e.cause} }
 
 // submitter submits items. To submit those in the outbox, it must hold the drain lock.
 type submitter struct {
@@ -66,12 +66,12 @@ type submitter struct {
 	policy         *settings.Policy // last known policy; nil: ask the region
 	force          bool             // ignore the pauses of earlier attempts
 	itemsMax       int              // in a round
-	done           int              // number of items submitted
+	submitted      int              // number of items submitted
 	hadAttachments bool             // one of them had an attachment
 
-	origin string                   // of the store that the queues belong to; "" if their items are in none
-	queues map[string]*sessionQueue // sessions with waiting items
-	paused map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
+	storeID string                   // of the store that the queues belong to; "" if their items are in none
+	queues  map[string]*sessionQueue // sessions with waiting items
+	paused  map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
 
 	recorded   map[string]bool // by agent: this round has finished one of its items
 	registered map[string]bool // by agent: it needs no registration by this machine
@@ -102,12 +102,12 @@ func (sub *submitter) submitAll(ctx context.Context) error {
 		earliestNext := time.Now().Add(sub.interval)
 
 		var next batch
-		err := sub.store.View(func(tx *store.Tx) { next = sub.gather(tx) })
+		err := sub.store.View(func(tx *store.Tx) { next = sub.nextBatch(tx) })
 		if err == nil && len(next.queues) == 0 {
-			return next.held
+			return next.earliestPause
 		}
 		if err == nil {
-			err = sub.round(ctx, next)
+			err = sub.runRound(ctx, next)
 		}
 		if err != nil {
 			clear(sub.queues) // they may be ahead of the store
@@ -122,9 +122,9 @@ func (sub *submitter) submitAll(ctx context.Context) error {
 
 // batch is the work of one round.
 type batch struct {
-	queues []*sessionQueue        // with their oldest items
-	pauses map[string]store.Pause // as they were stored before the round
-	held   error                  // the shortest pause that holds other items back, or nil
+	queues        []*sessionQueue        // with their oldest items
+	pauses        map[string]store.Pause // as they were stored before the round
+	earliestPause error                  // the shortest pause that holds other items back, or nil
 }
 
 // pauseFor returns the pause of an agent's items, or with "" that of all items. It returns nil if there is none.
@@ -140,7 +140,7 @@ func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pau
 	if wait := time.Until(p.Until); wait > 0 && wait <= PauseMax && !sub.force {
 		return &pausedError{
 			until: p.Until,
-			why:   fmt.Errorf("next attempt in %v: %s", wait.Round(time.Second), p.Problem),
+			cause: fmt.Errorf("next attempt in %v: %s", wait.Round(time.Second), p.Problem),
 		}
 	}
 
@@ -148,32 +148,32 @@ func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pau
 }
 
 // pause makes the items of an agent wait, or with "" all items.
-func (sub *submitter) pause(agent string, why error, wait time.Duration) {
+func (sub *submitter) pause(agent string, cause error, wait time.Duration) {
 	if sub.paused[agent] == nil {
-		sub.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), why: why}
+		sub.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), cause: cause}
 	}
 }
 
-// requestFailed begins the pauses after a request for some queues has failed as a whole.
-func (sub *submitter) requestFailed(queues []*sessionQueue, err error, wait time.Duration) {
-	if !refusesRequests(err) {
+// handleRequestFailure begins the pauses after a request for some queues has failed as a whole.
+func (sub *submitter) handleRequestFailure(queues []*sessionQueue, err error, wait time.Duration) {
+	if !isPermanentRefusal(err) {
 		sub.pause("", err, wait)
 		return
 	}
 
 	for _, queue := range queues {
-		sub.deny(queue.agent, refusedRequest(err), false)
+		sub.denyAgent(queue.agent, explainRefusal(err), false)
 	}
 }
 
-// withoutRefused returns the queues that are worth an attempt. It renews the pauses of the others.
-func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTrying []*sessionQueue) {
+// skipRefusedQueues returns the queues that are worth an attempt. It renews the pauses of the others.
+func (sub *submitter) skipRefusedQueues(ctx context.Context, next batch) (worthTrying []*sessionQueue) {
 	admissions := map[string]admission{} // so that the region is asked once about an agent
 	for _, queue := range next.queues {
 		last := next.pauses[queue.agent]
 		known, asked := admissions[queue.agent]
 		if !asked && last.Denies {
-			known = sub.askAgain(ctx, queue.agent)
+			known = sub.recheckAdmission(ctx, queue.agent)
 		} else if !asked {
 			known = sub.lastAdmission(queue.agent)
 		}
@@ -181,15 +181,15 @@ func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTryi
 		queue.terms = known.Terms
 
 		// Under the same terms, a final refusal would only be repeated, and add another entry to the ledger.
-		hopeless := known.Problem != "" || (last.Final && last.Terms == known.Terms)
-		if !last.Denies || !hopeless || sub.force {
+		stillRefused := known.Problem != "" || (last.Final && last.Terms == known.Terms)
+		if !last.Denies || !stillRefused || sub.force {
 			worthTrying = append(worthTrying, queue)
 			continue
 		}
 
 		sub.paused[queue.agent] = &pausedError{
 			until:  time.Now().Add(pauseRefused),
-			why:    errors.New(known.problem(last)),
+			cause:  errors.New(known.denialReason(last)),
 			denies: true,
 			final:  last.Final,
 		}
@@ -197,11 +197,11 @@ func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTryi
 	return worthTrying
 }
 
-// gather chooses the work of the next round.
-func (sub *submitter) gather(tx *store.Tx) batch {
+// nextBatch chooses the work of the next round.
+func (sub *submitter) nextBatch(tx *store.Tx) batch {
 	// In a new store, other items have the same numbers.
-	if origin := tx.Origin(); origin != sub.origin {
-		sub.origin = origin
+	if origin := tx.Origin(); origin != sub.storeID {
+		sub.storeID = origin
 		clear(sub.queues)
 	}
 	maps.DeleteFunc(sub.queues, func(session string, queue *sessionQueue) bool {
@@ -225,51 +225,51 @@ func (sub *submitter) gather(tx *store.Tx) batch {
 			continue
 		}
 		pausedAgents = append(pausedAgents, agent)
-		if next.held == nil || pause.until.Before(soonest) {
-			next.held = pause
+		if next.earliestPause == nil || pause.until.Before(soonest) {
+			next.earliestPause = pause
 			soonest = pause.until
 		}
 	}
 
 	if len(pausedAgents) < len(agents) {
-		next.queues = sub.load(tx, pausedAgents)
+		next.queues = sub.loadQueues(tx, pausedAgents)
 	}
 	return next
 }
 
-// load reads the oldest items into the queues of their sessions. Beyond the limits of a round, it reads only the items
+// loadQueues reads the oldest items into the queues of their sessions. Beyond the limits of a round, it reads only the items
 // for which those queues have envelopes, because their receipts may arrive in this round.
-func (sub *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
+func (sub *submitter) loadQueues(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
 	var items, size int
-	var newestSigned uint64
+	var lastSigned uint64
 	for item := range tx.Items(pausedAgents...) {
 		full := items >= sub.itemsMax || size >= roundBytesMax
-		if full && item.Seq > newestSigned {
+		if full && item.Seq > lastSigned {
 			break
 		}
 
 		queue := sub.queues[item.Session]
 		inRound := slices.Contains(queues, queue)
-		if full && (!inRound || item.Seq > queue.newestSigned()) {
+		if full && (!inRound || item.Seq > queue.lastSignedSeq()) {
 			continue
 		}
 		if !inRound {
-			queue = sub.emptyQueue(tx, item)
+			queue = sub.resetQueue(tx, item)
 			queues = append(queues, queue)
-			newestSigned = max(newestSigned, queue.newestSigned())
+			lastSigned = max(lastSigned, queue.lastSignedSeq())
 		}
 
 		items++
 		size += tx.ReadStep(item)
-		item.Proofs = queue.Begun[item.Seq]
-		queue.items = append(queue.items, &work{Item: item})
+		item.Proofs = queue.Proofs[item.Seq]
+		queue.items = append(queue.items, &roundItem{Item: item})
 	}
 	return queues
 }
 
-// emptyQueue returns the queue of an item's session, without items. If this process does not have it yet, it continues
+// resetQueue returns the queue of an item's session, without items. If this process does not have it yet, it continues
 // where the last one stopped.
-func (sub *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
+func (sub *submitter) resetQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 	queue := sub.queues[item.Session]
 	if queue == nil {
 		queue = newSessionQueue(item.Session)
@@ -282,18 +282,18 @@ func (sub *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 	return queue
 }
 
-// round submits the items of a batch once.
-func (sub *submitter) round(ctx context.Context, next batch) error {
+// runRound submits the items of a batch once.
+func (sub *submitter) runRound(ctx context.Context, next batch) error {
 	clear(sub.recorded)
-	worthTrying := sub.withoutRefused(ctx, next)
-	ready := sub.prepare(ctx, worthTrying)
+	worthTrying := sub.skipRefusedQueues(ctx, next)
+	ready := sub.prepareQueues(ctx, worthTrying)
 	for _, queue := range ready {
-		sub.sign(queue)
+		sub.signQueue(queue)
 	}
 
 	// An envelope is on disk before it is sent. Otherwise its step could be signed again after a crash, and be
 	// recorded twice.
-	err := sub.update(ctx, func(tx *store.Tx) {
+	err := sub.updateStore(ctx, func(tx *store.Tx) {
 		for _, queue := range ready {
 			queue.save(tx)
 			tx.Sync()
@@ -303,29 +303,29 @@ func (sub *submitter) round(ctx context.Context, next batch) error {
 		return err
 	}
 
-	answered := sub.send(ctx, ready)
+	responded := sub.sendEnvelopes(ctx, ready)
 	for agent := range sub.recorded {
-		sub.forgetRefusal(agent)
+		sub.clearRefusal(agent)
 	}
 
 	// This needs no sync. If it is lost, the same envelopes are sent again and get the same receipts.
-	return sub.update(ctx, func(tx *store.Tx) {
-		for _, queue := range answered {
-			sub.done += queue.deleteFinished(tx)
+	return sub.updateStore(ctx, func(tx *store.Tx) {
+		for _, queue := range responded {
+			sub.submitted += queue.deleteFinished(tx)
 			queue.save(tx)
 		}
 		sub.savePauses(tx, next)
 	})
 }
 
-// update changes the store, even if the context has ended.
-func (sub *submitter) update(ctx context.Context, change func(*store.Tx)) error {
+// updateStore changes the store, even if the context has ended.
+func (sub *submitter) updateStore(ctx context.Context, change func(*store.Tx)) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
 	return sub.store.Update(ctx, func(tx *store.Tx) error {
 		// The change would delete other items, which have the same numbers.
-		if sub.origin != "" && sub.origin != tx.Origin() {
+		if sub.storeID != "" && sub.storeID != tx.Origin() {
 			return ErrReplaced
 		}
 		change(tx)
@@ -334,9 +334,9 @@ func (sub *submitter) update(ctx context.Context, change func(*store.Tx)) error 
 }
 
 // savePauses stores the pauses that a round has begun or ended.
-func (sub *submitter) savePauses(tx *store.Tx, done batch) {
+func (sub *submitter) savePauses(tx *store.Tx, round batch) {
 	termsOf := map[string]string{"": ""}
-	for _, queue := range done.queues {
+	for _, queue := range round.queues {
 		termsOf[queue.agent] = queue.terms
 	}
 
@@ -344,14 +344,14 @@ func (sub *submitter) savePauses(tx *store.Tx, done batch) {
 		next := store.Pause{Agent: agent}
 		if begun := sub.paused[agent]; begun != nil {
 			next.Until = begun.until
-			next.Problem = format.Truncate(begun.why.Error(), store.ErrorMax)
+			next.Problem = format.Truncate(begun.cause.Error(), store.ErrorMax)
 			next.Denies = begun.denies
 			next.Final = begun.final
 			next.Terms = terms
 		}
 
 		// Only a record in the ledger ends a denial. Going offline does not.
-		if last := done.pauses[agent]; last.Denies && !next.Denies && !sub.recorded[agent] {
+		if last := round.pauses[agent]; last.Denies && !next.Denies && !sub.recorded[agent] {
 			last.Until = next.Until
 			next = last
 		}
@@ -359,8 +359,8 @@ func (sub *submitter) savePauses(tx *store.Tx, done batch) {
 	}
 }
 
-// send sends the envelopes of some queues in one request, and settles them. It returns the queues that got an answer.
-func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answered []*sessionQueue) {
+// sendEnvelopes sends the envelopes of some queues in one request, and settles them. It returns the queues that got an answer.
+func (sub *submitter) sendEnvelopes(ctx context.Context, queues []*sessionQueue) (responded []*sessionQueue) {
 	var envelopes [][]byte
 	counts := make([]int, len(queues))
 	for i, queue := range queues {
@@ -379,35 +379,35 @@ func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answere
 	// An error says nothing about the envelopes: an earlier attempt may have recorded them.
 	wait := sub.pace.Submitted(err)
 	if err != nil {
-		sub.requestFailed(queues, errors.Join(err, context.Cause(ctx)), wait)
+		sub.handleRequestFailure(queues, errors.Join(err, context.Cause(ctx)), wait)
 	}
 
 	for i, queue := range queues {
 		own := results[:min(counts[i], len(results))]
 		results = results[len(own):]
-		sub.settle(queue, own)
+		sub.handleResults(queue, own)
 		if len(own) > 0 {
-			answered = append(answered, queue)
+			responded = append(responded, queue)
 		}
 	}
-	return answered
+	return responded
 }
 
-// submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
+// submitUnstored submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
 // then has its proofs.
-func (sub *submitter) submit(ctx context.Context, item *work) error {
+func (sub *submitter) submitUnstored(ctx context.Context, item *roundItem) error {
 	queue := newSessionQueue(item.Session)
 	queue.agent = item.Agent
-	queue.items = []*work{item}
+	queue.items = []*roundItem{item}
 	for !item.finished {
 		if pause := cmp.Or(sub.paused[""], sub.paused[item.Agent]); pause != nil {
 			return pause
 		}
 
-		ready := sub.prepare(ctx, []*sessionQueue{queue})
+		ready := sub.prepareQueues(ctx, []*sessionQueue{queue})
 		if len(ready) > 0 {
-			sub.sign(queue)
-			sub.send(ctx, ready)
+			sub.signQueue(queue)
+			sub.sendEnvelopes(ctx, ready)
 		}
 	}
 	if item.Problem != "" {
@@ -420,14 +420,14 @@ func (sub *submitter) submit(ctx context.Context, item *work) error {
 	}
 
 	// The item with the call's result continues from this tip. Without it, that item asks the region.
-	queue.session = queue.name()
-	queue.Begun = nil
-	_ = sub.update(ctx, queue.save)
+	queue.session = queue.ledgerSession()
+	queue.Proofs = nil
+	_ = sub.updateStore(ctx, queue.save)
 	return nil
 }
 
-// work is an item in a round.
-type work struct {
+// roundItem is an item in a round.
+type roundItem struct {
 	*store.Item
 	unstored bool // the item is submitted at once, past the store
 	finished bool

@@ -16,65 +16,65 @@ import (
 
 // identity is what this process has learned about an agent.
 type identity struct {
-	asked    time.Time   // by the wall clock, which also runs while a workstation sleeps
-	answered time.Time   // zero if the region never did
-	who      *effect.Who // nil if the region has another key for the agent
+	requestedAt time.Time   // by the wall clock, which also runs while a workstation sleeps
+	respondedAt time.Time   // zero if the region never did
+	who         *effect.Who // nil if the region has another key for the agent
 }
 
-// identities has an identity for each agent_id. Each of them also has a key file, which limits their number.
-type identities struct {
+// identityCache has an identity for each agent_id. Each of them also has a key file, which limits their number.
+type identityCache struct {
 	mu      sync.Mutex
 	byAgent map[string]identity
 }
 
-func (all *identities) get(agentID string) identity {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	return all.byAgent[agentID]
+func (c *identityCache) get(agentID string) identity {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.byAgent[agentID]
 }
 
-// note stores the result of a question to the region.
-func (all *identities) note(known *admission, answered bool) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
+// update stores the result of a question to the region.
+func (c *identityCache) update(known *admission, responded bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	learned := all.byAgent[known.Agent]
-	learned.asked = known.Asked.Round(0)
-	if answered {
-		learned.answered = learned.asked
+	learned := c.byAgent[known.Agent]
+	learned.requestedAt = known.Asked.Round(0)
+	if responded {
+		learned.respondedAt = learned.requestedAt
 		learned.who = known.Who
 	}
-	all.byAgent[known.Agent] = learned
+	c.byAgent[known.Agent] = learned
 }
 
-func (all *identities) forget() {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	clear(all.byAgent)
+func (c *identityCache) clear() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.byAgent)
 }
 
 // Who returns what the region said last about an agent, or nil if that is not known. It does not ask the region.
 func (o *Outbox) Who(agentID string) *effect.Who {
-	if learned := o.identities.get(agentID); !learned.answered.IsZero() {
+	if learned := o.identities.get(agentID); !learned.respondedAt.IsZero() {
 		return learned.who
 	}
-	if stored := o.lastAdmission(agentID); stored.Seal == o.seal(agentID, stored.Who) {
+	if stored := o.lastAdmission(agentID); stored.WhoMAC == o.identityMAC(agentID, stored.Who) {
 		return stored.Who
 	}
 	return nil
 }
 
-// seal returns a digest that nobody can compute without the home's secret.
-func (o *Outbox) seal(agentID string, who *effect.Who) string {
+// identityMAC returns a digest that nobody can compute without the home's secret.
+func (o *Outbox) identityMAC(agentID string, who *effect.Who) string {
 	return o.settings.KeyedDigest("who", string(homefile.Marshal([]any{agentID, who})))
 }
 
 // whoOf returns what the rules know about the holder of a public key. registered is empty if the region lacks the id.
-func whoOf(agentID, public string, registered *wire.Agent) *effect.Who {
+func whoOf(agentID, publicKey string, registered *wire.Agent) *effect.Who {
 	if registered.AgentID == "" {
 		return &effect.Who{Agent: agentID}
 	}
-	if registered.PublicKey != public {
+	if registered.PublicKey != publicKey {
 		return nil
 	}
 	return registered.Who()
@@ -84,10 +84,10 @@ func whoOf(agentID, public string, registered *wire.Agent) *effect.Who {
 // before you evaluate a call. It reports whether it has read the rules again.
 func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed bool) {
 	before := o.identities.get(agentID)
-	if !isExpired(before.asked) || !o.shouldAsk(agentID) {
+	if !isExpired(before.requestedAt) || !o.needsIdentityFetch(agentID) {
 		return false
 	}
-	o.askAdmission(ctx, agentID)
+	o.fetchAdmission(ctx, agentID)
 
 	// A service reads the rules each minute, unless its machine has slept. Otherwise they must last until the next
 	// question.
@@ -95,17 +95,17 @@ func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed
 	if o.Served.Load() {
 		ageMax = refreshInterval
 	}
-	silent := o.identities.get(agentID).answered.Equal(before.answered)
-	if silent || time.Since(o.settings.Refreshed()).Abs() < ageMax {
+	noResponse := o.identities.get(agentID).respondedAt.Equal(before.respondedAt)
+	if noResponse || time.Since(o.settings.Refreshed()).Abs() < ageMax {
 		return false
 	}
 
-	o.refreshBriefly(ctx)
+	o.refreshRulesWithTimeout(ctx)
 	return true
 }
 
-// shouldAsk reports whether a process without a recent answer of its own must ask about an agent.
-func (o *Outbox) shouldAsk(agentID string) bool {
+// needsIdentityFetch reports whether a process without a recent answer of its own must ask about an agent.
+func (o *Outbox) needsIdentityFetch(agentID string) bool {
 	if policy, _ := o.settings.PolicyOrDefault(); policy.SelectsAgents() {
 		return true
 	}

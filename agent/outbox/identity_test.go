@@ -36,10 +36,10 @@ func (r *fakeRegistry) RoundTrip(request *http.Request) (*http.Response, error) 
 	}
 
 	public := federation.Key(fsmtest.Key("bot").Public()).String()
-	answer := httptest.NewRecorder()
-	answer.Header().Set("Content-Type", wire.MediaJSON)
-	answer.Write(homefile.Marshal(wire.Agent{AgentID: "bot", PublicKey: public, Teams: []string{r.team}}))
-	return answer.Result(), nil
+	response := httptest.NewRecorder()
+	response.Header().Set("Content-Type", wire.MediaJSON)
+	response.Write(homefile.Marshal(wire.Agent{AgentID: "bot", PublicKey: public, Teams: []string{r.team}}))
+	return response.Result(), nil
 }
 
 // openOutbox returns the outbox of a new process, under a rule that selects by team.

@@ -28,7 +28,7 @@ func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 	// A pause of a year comes from a wrong clock.
 	for length, obeyed := range map[time.Duration]bool{PauseMax: true, 365 * 24 * time.Hour: false} {
 		pause.Until = time.Now().Add(length)
-		check.NoError(t, sub.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
+		check.NoError(t, sub.updateStore(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
 
 		err := sub.submitAll(t.Context())
 		if !errors.Is(err, ErrUndecided) || strings.Contains(err.Error(), "next attempt in") != obeyed {

@@ -79,19 +79,19 @@ func (r *fakeGovernor) Warn(format string, args ...any) {
 }
 
 // serveLines serves some lines, and returns the responses.
-func (r *fakeGovernor) serveLines(t *testing.T, lines ...string) (answers []answer) {
+func (r *fakeGovernor) serveLines(t *testing.T, lines ...string) (responses []response) {
 	t.Helper()
 	var out bytes.Buffer
 	serve(t.Context(), r, strings.NewReader(strings.Join(lines, "\n")), &out)
 	for line := range bytes.Lines(out.Bytes()) {
-		var a answer
+		var a response
 		if err := json.Unmarshal(line, &a); err != nil {
 			t.Fatalf("the answer %.200q: %v", line, err)
 		}
-		answers = append(answers, a)
+		responses = append(responses, a)
 	}
 
-	return answers
+	return responses
 }
 
 func beginLine(session, call, tool, input string) string {
@@ -105,8 +105,8 @@ func finishLine(session, call, fields string) string {
 
 func endLine(session string) string { return fmt.Sprintf(`{"op":"end","session":%q}`, session) }
 
-func countDecisions(answers []answer, decision string) int {
-	return len(slices.DeleteFunc(slices.Clone(answers), func(a answer) bool { return a.Decision != decision }))
+func countDecisions(responses []response, decision string) int {
+	return len(slices.DeleteFunc(slices.Clone(responses), func(a response) bool { return a.Decision != decision }))
 }
 
 func TestServe_DeniesMalformedLines(t *testing.T) {
@@ -329,11 +329,11 @@ func TestServe_AppliesBackpressureIfParentDoesNotRead(t *testing.T) {
 
 		var served sync.WaitGroup
 		served.Go(func() {
-			serve(ctx, &r, strings.NewReader(strings.Repeat(beginLine("s", "1", "t", "{}")+"\n", 2*workingMax)), out)
+			serve(ctx, &r, strings.NewReader(strings.Repeat(beginLine("s", "1", "t", "{}")+"\n", 2*inFlightMax)), out)
 		})
 		synctest.Wait()
-		if len(r.events) != workingMax+1 { // one response is being written
-			t.Errorf("%d requests were evaluated while nobody read the answers, want %d", len(r.events), workingMax+1)
+		if len(r.events) != inFlightMax+1 { // one response is being written
+			t.Errorf("%d requests were evaluated while nobody read the answers, want %d", len(r.events), inFlightMax+1)
 		}
 
 		stop()
@@ -349,12 +349,12 @@ func FuzzRequest(f *testing.F) {
 	f.Add([]byte(finishLine("s", "c", `"output":[null]`)))
 	f.Add([]byte(`{"id":1,"op":"mask","text":"a"}`))
 	f.Fuzz(func(t *testing.T, line []byte) {
-		r := parse(line)
-		if _, err := json.Marshal(answer{ID: r.id}); err != nil {
+		r := parseRequest(line)
+		if _, err := json.Marshal(response{ID: r.id}); err != nil {
 			t.Errorf("%q cannot be answered: %v", line, err)
 		}
 		var other struct{ Op, Session, Call, Tool string }
-		if err := json.Unmarshal(line, &other); r.fault == nil && (err != nil || other.Op != r.op || other.Session != r.call.Session || other.Call != r.call.ID || other.Tool != r.call.Tool) {
+		if err := json.Unmarshal(line, &other); r.err == nil && (err != nil || other.Op != r.op || other.Session != r.call.Session || other.Call != r.call.ID || other.Tool != r.call.Tool) {
 			t.Errorf("%q was accepted as %s %+v, but another parser reads %+v, %v", line, r.op, r.call, other, err)
 		}
 	})
