@@ -15,14 +15,15 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A call is recorded after it has run, so the guard must know two facts of the accountability score beforehand:
+// A call is recorded after it has run, so the guard must know two inputs of the accountability score in advance:
 // whether the agent's circuit breaker is open, and whether a click can approve its calls.
 
 func (o *Outbox) breakerPath(agentID string) string {
 	return o.settings.Path(dirAdmissions, homefile.KeyOf(agentID)+".breaker")
 }
 
-// storeBreaker stores when an open breaker closes. After an error, the next receipt says it again.
+// storeBreaker stores the time at which an agent's open circuit breaker closes, or deletes it if the breaker is not
+// open. It ignores errors, because the next receipt repeats the status.
 func (o *Outbox) storeBreaker(agentID string, status *outcome.AgentStatus) {
 	if status.Breaker == outcome.BreakerOpen {
 		_ = homefile.WriteJSON(o.breakerPath(agentID), status.Closes.Time(), false)
@@ -31,7 +32,7 @@ func (o *Outbox) storeBreaker(agentID string, status *outcome.AgentStatus) {
 	}
 }
 
-// BreakerOpen reports whether an agent's circuit breaker is open, by what the region said last.
+// BreakerOpen reports whether an agent's circuit breaker is open, according to the region's last response.
 func (o *Outbox) BreakerOpen(agentID string) bool {
 	var closes time.Time
 	found, _ := homefile.ReadJSON(o.breakerPath(agentID), &closes) // the next receipt replaces a damaged file
@@ -60,8 +61,8 @@ func (o *Outbox) RefreshBreaker(ctx context.Context, agentID string) {
 	}
 }
 
-// Attended reports whether the region takes a click as the approval of an agent's call. Unless that is known to be so,
-// it asks the region. Without a response it returns false.
+// Attended reports whether the region accepts a click as the approval of an agent's call. It asks the region unless the
+// agent is known to be attended, and returns false if the region does not respond.
 func (o *Outbox) Attended(ctx context.Context, agentID string) bool {
 	known := o.lastAdmission(agentID)
 
@@ -80,7 +81,8 @@ func (o *Outbox) Attended(ctx context.Context, agentID string) bool {
 	return o.fetchAdmission(ctx, agentID).Attended
 }
 
-// isUnattended is the opposite of [Outbox.Attended], but also false without a response.
+// isUnattended reports whether the region has confirmed that it accepts no click from an agent. Like [Outbox.Attended],
+// it returns false if the region has never responded.
 func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
 	if o.lastAdmission(agentID).Attended {
 		return false
@@ -93,13 +95,15 @@ func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
 // lateAfter is about how long a breaker stays open after a burst of violations.
 const lateAfter = 20 * time.Minute
 
+// isLate reports whether an item has been queued for longer than [lateAfter].
 func isLate(item *store.Item) bool {
 	at, err := time.Parse(store.TimeLayout, item.At)
 	return err == nil && time.Since(at) > lateAfter
 }
 
-// downgradeLateDenial returns the step of an item. An old denial becomes a record that costs no reputation. The region counts
-// a violation when it arrives, so the denials of several days offline would look like one burst.
+// downgradeLateDenial returns the step to sign for an item. It turns a late denial into a step that costs no
+// reputation. The region counts a violation when it arrives, so the denials of several days offline would look like one
+// burst.
 func downgradeLateDenial(item *store.Item) store.Step {
 	if item.Kind != store.ItemDenied || !isLate(item) {
 		return item.Step

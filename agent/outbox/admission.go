@@ -20,40 +20,40 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Most calls are recorded after they have run. So one may run only while there is reason to expect that the region
-// takes its record. Two things end that expectation:
+// Most calls are recorded after they have run. So a call may run only while the region can be expected to accept
+// its record. Two things end that expectation:
 //
-//   - The region says that the agent is revoked or unknown. A call asks, if the last answer is too old.
+//   - The region says that the agent is revoked or unknown. A call asks again if the last response has expired.
 //   - The region has refused a record for a reason that does not go away by itself; see results.go.
 //
-// A region that does not answer changes nothing: an admitted agent works offline, and a refused one stays refused.
+// If the region does not respond, nothing changes: an admitted agent works offline, and a refused one stays refused.
 
 const (
-	// admissionTTL is how long an answer of the region is used. With admissionTimeout, it is less than the minute
-	// within which a revoked agent must be denied.
+	// admissionTTL is how long the region's response is cached. Together with admissionTimeout, it is less than the
+	// minute within which a revoked agent must be denied.
 	admissionTTL = 50 * time.Second
-	// admissionTimeout is how long a call waits for that answer.
+	// admissionTimeout is how long a call waits for that response.
 	admissionTimeout = 2 * time.Second
 )
 
-// admission is what the region said last about an agent.
+// admission is the region's last response about an agent's registration, as it is cached on disk.
 type admission struct {
 	Agent   string    `json:"agent"`
-	Asked   time.Time `json:"asked"`             // even if the region did not answer
-	Problem string    `json:"problem,omitempty"` // why the region takes no record of the agent, and what to do
+	Asked   time.Time `json:"asked"`             // time of the last request, even if it failed
+	Problem string    `json:"problem,omitempty"` // why the region rejects the agent's records, and what to do
 
 	// Terms is a digest of what people can change to end a refusal: the federation document, the agent's
 	// registration and its key.
 	Terms string `json:"terms,omitempty"`
 
-	Attended bool `json:"attended,omitempty"` // the region checks each click, so this needs no seal
+	Attended bool `json:"attended,omitempty"` // the region checks each click, so this needs no MAC
 
 	Who    *effect.Who `json:"who,omitempty"`
-	WhoMAC string      `json:"seal,omitempty"` // of Who; see [Outbox.identityMAC]
+	WhoMAC string      `json:"seal,omitempty"` // authenticates Who; see [Outbox.identityMAC]
 }
 
-// CheckAdmitted returns an error if the region takes no record of an agent until a person does something.
-// The error says what. The mode observe denies nothing, so there it is always nil.
+// CheckAdmitted returns an error if the region rejects all records of an agent until a person intervenes. The error
+// says what to do. Observe mode denies nothing, so the result is always nil in that mode.
 func (o *Outbox) CheckAdmitted(ctx context.Context, agentID string) error {
 	if o.settings.Config.Mode == settings.Observe {
 		return nil
@@ -62,7 +62,7 @@ func (o *Outbox) CheckAdmitted(ctx context.Context, agentID string) error {
 	own, offline := o.readPauses(agentID)
 	known := o.lastAdmission(agentID)
 
-	// A refused agent asks each time, so that it works as soon as an operator has helped.
+	// A refused agent asks on every call, so that it works again as soon as an operator has fixed the cause.
 	if known.denialReason(own) != "" {
 		known = o.recheckAdmission(ctx, agentID)
 	} else if isExpired(known.Asked) && !offline {
@@ -75,14 +75,14 @@ func (o *Outbox) CheckAdmitted(ctx context.Context, agentID string) error {
 	return nil
 }
 
-// isExpired reports whether an answer is too old, or the clock was set back since.
+// isExpired reports whether a response is older than [admissionTTL], or the clock has been set back since its request.
 func isExpired(requestedAt time.Time) bool {
 	age := time.Since(requestedAt)
 	return age < 0 || age > admissionTTL
 }
 
-// readPauses returns the pause of an agent's records. offline means that the submitter cannot reach the region, so that
-// a question would only delay a call.
+// readPauses returns the pause of an agent's records. offline reports that the submitter has just failed to reach the
+// region, so that a request would only delay the call.
 func (o *Outbox) readPauses(agentID string) (own store.Pause, offline bool) {
 	var pauses map[string]store.Pause
 	_ = o.store.View(func(tx *store.Tx) { pauses = tx.Pauses() }) // the call fails later if the store cannot be read
@@ -91,8 +91,10 @@ func (o *Outbox) readPauses(agentID string) (own store.Pause, offline bool) {
 	return pauses[agentID], -attemptTimeout < untilRetry && untilRetry <= pauseUnreachableMax
 }
 
-// denialReason returns why the calls of an agent are denied, or "". own is the pause of the agent's records.
+// denialReason returns why the agent's calls are denied, or "" if they are not. own is the pause of the agent's
+// records.
 func (a *admission) denialReason(own store.Pause) string {
+	// A refused record counts only while the terms under which it was refused are unchanged.
 	if a.Problem == "" && own.Denies && own.Terms == a.Terms {
 		return own.Problem
 	}
@@ -103,7 +105,7 @@ func (o *Outbox) admissionPath(agentID string) string {
 	return o.settings.Path(dirAdmissions, homefile.KeyOf(agentID)+".json")
 }
 
-// lastAdmission returns the stored answer about an agent. Without one, it returns an answer that has expired.
+// lastAdmission returns the cached admission of an agent. If there is no valid one, it returns an empty, expired one.
 func (o *Outbox) lastAdmission(agentID string) admission {
 	known, err := o.admissions.Get(o.admissionPath(agentID), func(path string) (stored admission, err error) {
 		_, err = homefile.ReadJSON(path, &stored)
@@ -115,31 +117,33 @@ func (o *Outbox) lastAdmission(agentID string) admission {
 	return known
 }
 
-// clearRefusal deletes an answer that the region has contradicted, by taking a record of the agent.
+// clearRefusal deletes an agent's cached refusal. Call it after the region has accepted one of the agent's records.
 func (o *Outbox) clearRefusal(agentID string) {
 	if o.lastAdmission(agentID).Problem != "" {
 		_ = os.Remove(o.admissionPath(agentID)) // the agent's next call asks in any case
 	}
 }
 
-// recheckAdmission is [Outbox.fetchAdmission] for a refused agent. A new constitution may have ended the refusal.
+// recheckAdmission is [Outbox.fetchAdmission] for a refused agent. It refreshes the rules first, because a new
+// constitution may have ended the refusal.
 func (o *Outbox) recheckAdmission(ctx context.Context, agentID string) admission {
 	o.refreshRulesWithTimeout(ctx)
 	return o.fetchAdmission(ctx, agentID)
 }
 
-// refreshRulesWithTimeout reads the rules while a call waits.
+// refreshRulesWithTimeout fetches the rules from the region, but delays the waiting call by at most AdmissionTimeout.
 func (o *Outbox) refreshRulesWithTimeout(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
 	defer cancel()
-	_, _ = o.settings.Refresh(ctx) // the stored ones stay active
+	_, _ = o.settings.Refresh(ctx) // after an error, the stored rules stay active
 }
 
-// fetchAdmission asks the region about an agent, and stores the answer. Without an answer, the last one stays.
+// fetchAdmission asks the region about an agent, and caches and returns the result. If the region does not respond, the
+// previous result remains in effect.
 func (o *Outbox) fetchAdmission(ctx context.Context, agentID string) admission {
 	known := o.lastAdmission(agentID)
 	policy, _ := o.settings.PolicyOrDefault()
-	// Without a region in the policy, none has ever answered.
+	// The policy names no region until one has responded for the first time.
 	if policy.Region == "" {
 		return known
 	}
@@ -152,7 +156,8 @@ func (o *Outbox) fetchAdmission(ctx context.Context, agentID string) admission {
 	publicKey := federation.Key(key.Public()).String()
 
 	registered, err := o.fetchRegistration(ctx, agentID)
-	// If the context has ended, the region has not had its time to answer.
+
+	// A canceled request says nothing about the region, which did not get its full timeout.
 	if ctx.Err() != nil {
 		return known
 	}
@@ -163,7 +168,7 @@ func (o *Outbox) fetchAdmission(ctx context.Context, agentID string) admission {
 		known.WhoMAC = o.identityMAC(agentID, known.Who)
 	}
 
-	// No person has made such a registration, so it must not count as a change of the terms.
+	// The agent's own first record made this registration, not a person, so it must not change the terms.
 	if registered.SelfRegistered && registered.Revoked == 0 && registered.PublicKey == publicKey && !policy.Closed {
 		registered = wire.Agent{}
 	}
@@ -194,8 +199,8 @@ func (o *Outbox) fetchAdmission(ctx context.Context, agentID string) admission {
 	return known
 }
 
-// fetchRegistration returns the region's registration of an agent. It is empty if there is none, and this
-// machine may not make one.
+// fetchRegistration returns an agent's registration in the region, and updates the stored circuit breaker. An invited
+// workstation first registers a missing or inactive agent. The result is empty if the agent is not registered.
 func (o *Outbox) fetchRegistration(ctx context.Context, agentID string) (wire.Agent, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
 	defer cancel()
@@ -235,8 +240,8 @@ func (o *Outbox) fetchRegistration(ctx context.Context, agentID string) (wire.Ag
 	return record.Agent, nil
 }
 
-// registrationProblem says why a registration does not admit an agent with a public key, and what to do.
-// It returns "" if the agent is admitted.
+// registrationProblem explains why a registration does not admit the agent with publicKey, and what to do about it. It
+// returns "" if the agent is admitted.
 func (o *Outbox) registrationProblem(agentID, publicKey string, registered wire.Agent, policy *settings.Policy) string {
 	advice := "ask an operator for an invitation code from `bizra invite workstation`, then run `bizra up --team CODE`"
 	if o.settings.IsStandalone() {
@@ -266,12 +271,13 @@ func (o *Outbox) registrationProblem(agentID, publicKey string, registered wire.
 	return ""
 }
 
-// isTokenError reports whether a node has refused a request because of its token.
+// isTokenError reports whether a node has rejected a request because its token is missing or insufficient.
 func isTokenError(err error) bool {
 	problem, isProblem := errors.AsType[*wire.Problem](err)
 	return isProblem && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
 }
 
+// explainKeyError adds advice to an error from loading or creating an agent's key.
 func explainKeyError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("%w: free up disk space", err)
@@ -279,7 +285,7 @@ func explainKeyError(err error) error {
 	return fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
 }
 
-// denialReasons returns why the calls of agents are denied, by agent_id. It does not ask the region.
+// denialReasons returns, by agent ID, why the calls of each denied agent are denied. It does not contact the region.
 func (o *Outbox) denialReasons(pauses map[string]store.Pause) map[string]string {
 	admissions := map[string]admission{}
 	for agentID := range pauses {

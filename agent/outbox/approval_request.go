@@ -15,8 +15,8 @@ const (
 	deliveryPoll    = 20 * time.Millisecond
 )
 
-// DeliverRequest waits a few seconds until the region has the item with a [store.Item.Request]. It returns the
-// request's note, which still has Queued if the item waits.
+// DeliverRequest waits a few seconds for the region to receive a call's approval request; see [store.Item.Request]. It
+// returns the request's note, in which Queued is still set if the item has not been submitted.
 func (o *Outbox) DeliverRequest(ctx context.Context, call string) (note store.RequestNote) {
 	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
 	defer cancel()
@@ -31,10 +31,10 @@ func (o *Outbox) DeliverRequest(ctx context.Context, call string) (note store.Re
 	}
 }
 
-// updateRequestNote notes what the region has answered to the request in a finished item.
+// updateRequestNote stores the region's decision about the approval request in a finished item.
 func updateRequestNote(tx *store.Tx, item *store.Item) {
 	note := tx.RequestNote(item.Request)
-	if note.Record != item.Record { // a later attempt has asked again
+	if note.Record != item.Record { // the note belongs to a later attempt of the call
 		return
 	}
 

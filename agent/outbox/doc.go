@@ -4,8 +4,14 @@
 // [Outbox.SubmitNow] and [Outbox.Flush] do so without one. Each record is submitted exactly once, even if processes are
 // killed or responses are lost. The calls of a session keep their order, except that later ones can overtake a denial.
 //
-// Records are never dropped: a rejected record is replaced with a small placeholder. [Outbox.CheckAdmitted] reports
-// when the region rejects all of an agent's records, for example after revocation. The package does not evaluate calls.
+// Records are never dropped: a rejected record is replaced with a small placeholder, its stand-in.
+// [Outbox.CheckAdmitted] reports when the region rejects all of an agent's records, for example after revocation. The
+// package does not evaluate calls.
+//
+// An item is a record in the outbox, and its step is the session transition that gets signed. A turn is a period of an
+// agent's work, whose calls share a session in the ledger. A pause delays the items of one agent, or of all agents if
+// its agent is "". An admission is the region's last response about an agent's registration. A click is a confirmation
+// at the agent's own prompt, which the region accepts as an approval only from an attended agent.
 //
 // Most tests of this package need a region, and are in agent/integration.
 package outbox

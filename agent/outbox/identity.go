@@ -12,16 +12,16 @@ import (
 )
 
 // Rules select agents by their names, owners and teams, which the region's registry has. An agent may find a way to
-// write files. So each process asks the region itself, and uses the stored answer only until it has one of its own.
+// write files. So each process asks the region itself, and uses the stored response only until it has one of its own.
 
 // identity is what this process has learned about an agent.
 type identity struct {
 	requestedAt time.Time   // by the wall clock, which also runs while a workstation sleeps
-	respondedAt time.Time   // zero if the region never did
+	respondedAt time.Time   // zero if the region has never responded
 	who         *effect.Who // nil if the region has another key for the agent
 }
 
-// identityCache has an identity for each agent_id. Each of them also has a key file, which limits their number.
+// identityCache holds an identity for each agent ID. Each agent also has a key file, which limits their number.
 type identityCache struct {
 	mu      sync.Mutex
 	byAgent map[string]identity
@@ -33,13 +33,13 @@ func (c *identityCache) get(agentID string) identity {
 	return c.byAgent[agentID]
 }
 
-// update stores the result of a question to the region.
+// update records a request about an agent and, if the region responded, the identity that it reported.
 func (c *identityCache) update(known *admission, responded bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	learned := c.byAgent[known.Agent]
-	learned.requestedAt = known.Asked.Round(0)
+	learned.requestedAt = known.Asked.Round(0) // strips the monotonic clock reading
 	if responded {
 		learned.respondedAt = learned.requestedAt
 		learned.who = known.Who
@@ -53,23 +53,27 @@ func (c *identityCache) clear() {
 	clear(c.byAgent)
 }
 
-// Who returns what the region said last about an agent, or nil if that is not known. It does not ask the region.
+// Who returns the identity that the region last reported for an agent, or nil if it is unknown. It does not contact the
+// region.
 func (o *Outbox) Who(agentID string) *effect.Who {
 	if learned := o.identities.get(agentID); !learned.respondedAt.IsZero() {
 		return learned.who
 	}
+
+	// An agent may have edited the file, so it counts only with a valid MAC.
 	if stored := o.lastAdmission(agentID); stored.WhoMAC == o.identityMAC(agentID, stored.Who) {
 		return stored.Who
 	}
 	return nil
 }
 
-// identityMAC returns a digest that nobody can compute without the home's secret.
+// identityMAC returns a MAC that binds an identity to an agent ID. It is keyed with the home's secret.
 func (o *Outbox) identityMAC(agentID string, who *effect.Who) string {
 	return o.settings.KeyedDigest("who", string(homefile.Marshal([]any{agentID, who})))
 }
 
-// whoOf returns what the rules know about the holder of a public key. registered is empty if the region lacks the id.
+// whoOf returns the identity that rules see for the holder of publicKey, or nil if the agent is registered with another
+// key. registered is empty if the region does not know the agent.
 func whoOf(agentID, publicKey string, registered *wire.Agent) *effect.Who {
 	if registered.AgentID == "" {
 		return &effect.Who{Agent: agentID}
@@ -80,8 +84,8 @@ func whoOf(agentID, publicKey string, registered *wire.Agent) *effect.Who {
 	return registered.Who()
 }
 
-// RefreshIdentity makes sure that [Outbox.Who] and the rules are at most a minute old, if the region answers. Call it
-// before you evaluate a call. It reports whether it has read the rules again.
+// RefreshIdentity ensures that [Outbox.Who] and the rules are at most a minute old, if the region responds. Call it
+// before you evaluate a call. It reports whether it tried to fetch the rules again.
 func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed bool) {
 	before := o.identities.get(agentID)
 	if !isExpired(before.requestedAt) || !o.needsIdentityFetch(agentID) {
@@ -90,7 +94,7 @@ func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed
 	o.fetchAdmission(ctx, agentID)
 
 	// A service reads the rules each minute, unless its machine has slept. Otherwise they must last until the next
-	// question.
+	// request.
 	ageMax := refreshInterval - admissionTTL
 	if o.Served.Load() {
 		ageMax = refreshInterval
@@ -104,7 +108,8 @@ func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed
 	return true
 }
 
-// needsIdentityFetch reports whether a process without a recent answer of its own must ask about an agent.
+// needsIdentityFetch reports whether a process that has no recent response of its own must ask the region about an
+// agent.
 func (o *Outbox) needsIdentityFetch(agentID string) bool {
 	if policy, _ := o.settings.PolicyOrDefault(); policy.SelectsAgents() {
 		return true

@@ -70,7 +70,7 @@ func (o *Outbox) endTurns(tx *store.Tx) error {
 	return nil
 }
 
-// forgetRegion deletes what holds only for the old region: envelopes, tips, pauses, admissions and its rules.
+// forgetRegion deletes the state that is valid only in the old region: envelopes, tips, pauses, admissions and rules.
 func (o *Outbox) forgetRegion(tx *store.Tx) error {
 	for _, session := range tx.ChainSessions() {
 		queue := newSessionQueue(session)

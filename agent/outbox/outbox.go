@@ -16,14 +16,14 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Files and folders of the outbox in a home.
+// Files and directories of the outbox in a home.
 const (
 	LockDrain     = "drain.lock" // held by the process that submits
 	DirRejected   = "rejected"   // copies of records that the ledger has only as stand-ins
-	dirAdmissions = "admissions" // what the region said last about each agent
+	dirAdmissions = "admissions" // each agent's admission and circuit breaker
 )
 
-// ItemsMax is the most records that may wait in the outbox. When it is full, only calls that read may run.
+// ItemsMax is the maximum number of records in the outbox. When it is full, only calls that read may run.
 const ItemsMax = 10_000
 
 // ErrFull indicates that [ItemsMax] records wait.
@@ -64,7 +64,7 @@ func New(active *settings.Settings, records *store.Store) *Outbox {
 	}}
 }
 
-// With returns the same outbox under other settings.
+// With returns an outbox that shares o's store and process state, but uses other settings.
 func (o *Outbox) With(active *settings.Settings) *Outbox {
 	return &Outbox{settings: active, store: o.store, processState: o.processState}
 }
@@ -95,14 +95,14 @@ func (o *Outbox) Add(tx *store.Tx, turn *store.Turn, item *store.Item) error {
 	return addItem(tx, item)
 }
 
-// assignSession gives an item the session of its turn. It replaces a session whose budget is full, because the item's call has
-// run and must be recorded.
+// assignSession assigns an item to the ledger session of its turn, and starts a new session if necessary.
 func (o *Outbox) assignSession(tx *store.Tx, turn *store.Turn, item *store.Item) error {
 	tier, isValidTier := budget.ParseTier(item.Tier)
 	if !isValidTier {
 		tier = budget.DefaultTier
 	}
 
+	// If the session's call budget is used up, close it. The item's call has already run and must be recorded.
 	isCall := item.Step.To == StateComputing && item.Kind != store.ItemDenied
 	isFull := isCall && turn.Ledger.Calls >= min(turn.Ledger.Tier, tier).Calls()
 	if isFull {
@@ -128,11 +128,12 @@ func (o *Outbox) assignSession(tx *store.Tx, turn *store.Turn, item *store.Item)
 	return nil
 }
 
-// expectsDenial reports whether an item is submitted for the region to deny it. Its step opens no session.
+// expectsDenial reports whether an item is submitted so that the region denies it too. Such a step opens no session.
 func expectsDenial(item *store.Item) bool {
 	return item.Kind == store.ItemDenied && item.Step.To == StateComputing
 }
 
+// addItem sets an item's version, time and serial number, and stores it.
 func addItem(tx *store.Tx, item *store.Item) error {
 	item.Version = store.ItemVersion
 	item.At = store.FormatTime(time.Now())
@@ -145,6 +146,7 @@ func addItem(tx *store.Tx, item *store.Item) error {
 	return nil
 }
 
+// newClosingItem returns an item that terminates a session. turn may be nil.
 func newClosingItem(agentID, session string, turn *store.Turn) *store.Item {
 	return &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Step: ClosingStep(turn)}
 }
@@ -170,7 +172,7 @@ func (o *Outbox) Len() (items int, err error) {
 	return items, err
 }
 
-// CheckRoom returns an error that matches [ErrFull] if the outbox takes no further item.
+// CheckRoom returns an error that matches [ErrFull] if the outbox is full.
 func CheckRoom(tx *store.Tx) error {
 	if items := tx.CountItems(); items >= ItemsMax {
 		return fullError(items)
@@ -206,21 +208,21 @@ func fullError(n int) error {
 		"run `bizra status` to see why the region is not accepting them and how to fix it", ErrFull, n)
 }
 
-// SessionOf returns the id of a turn's session in the ledger. It cannot be erased, so it has only a keyed digest of the
-// session's name, which an application may have chosen.
+// SessionOf returns the ID of a turn's session in the ledger. The ledger cannot be erased, so the ID contains only a
+// keyed digest of the session's name, which an application may have chosen.
 func (o *Outbox) SessionOf(t *store.Turn) string {
 	const digits = 24
 	return fmt.Sprintf("hook-%s-%s.%d", o.settings.ID(), o.settings.KeyedDigest("session", t.CLI)[:digits], t.Number)
 }
 
-// SessionPrefix returns how the ids of this home's sessions for a purpose begin.
+// SessionPrefix returns the prefix of the session IDs that this home uses for a purpose.
 func (o *Outbox) SessionPrefix(purpose string) string {
 	return "hook-" + o.settings.ID() + "-" + purpose + "-"
 }
 
-// SubmitStep submits one step in a new session, ahead of all that waits, and returns the region's decision about it.
-// The error matches [ErrUndecided] if the region has not decided. The proof then has only the session, in which the
-// region may still commit the step.
+// SubmitStep submits one step in a new session, bypassing the queued items, and returns the region's decision. The
+// error matches [ErrUndecided] if the region has not decided. Only the proof's Session is set then, and the region may
+// still commit the step in that session.
 func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step store.Step) (store.Proof, error) {
 	session := o.SessionPrefix(purpose) + store.NewID()
 	sub := o.newSubmitter(true)

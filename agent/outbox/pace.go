@@ -12,10 +12,10 @@ const (
 	refreshJitter       = 5 * time.Second
 )
 
-// Pace decides when a service turns to its region again. Its pauses are random and grow with each failure, because
-// thousands of machines may come back at once. The simulator's workstations use it too.
+// Pace schedules a service's requests to its region. It backs off exponentially with jitter, because thousands of
+// machines may reconnect at once. The simulator's workstations use it too.
 type Pace struct {
-	refreshFailures, submitFailures int // readings of the constitution and submissions that failed in a row
+	refreshFailures, submitFailures int // consecutive failures
 }
 
 // SubmitConfig returns the settings of the client that submits records to some nodes.
@@ -23,8 +23,8 @@ func SubmitConfig(nodes int) client.Config {
 	return client.Config{RetriesMax: max(nodes-1, 2), AttemptTimeout: attemptTimeout}
 }
 
-// Refreshed takes the result of reading the constitution, and returns the time until the next reading. back reports
-// that the region answers again, so that records need not wait any longer.
+// Refreshed records the result of fetching the constitution, and returns the delay until the next fetch. backOnline
+// reports that the region is responding again, so that records need not wait any longer.
 func (p *Pace) Refreshed(err error) (wait time.Duration, backOnline bool) {
 	backOnline = err == nil && p.refreshFailures > 0
 	wait = backOff(&p.refreshFailures, err)
@@ -34,9 +34,10 @@ func (p *Pace) Refreshed(err error) (wait time.Duration, backOnline bool) {
 	return wait, backOnline
 }
 
-// Submitted takes the result of a submission, and returns how long records must wait.
+// Submitted records the result of a submission, and returns how long records must wait before the next one.
 func (p *Pace) Submitted(err error) time.Duration { return backOff(&p.submitFailures, err) }
 
+// backOff updates a count of consecutive failures with err, and returns the delay before the next attempt.
 func backOff(failures *int, err error) time.Duration {
 	if err == nil {
 		*failures = 0

@@ -32,20 +32,20 @@ type sessionQueue struct {
 	who   *effect.Who // the agent as rules see it; nil if that is not known
 	terms string      // see [admission.Terms]; from before the envelopes were sent
 
-	unattended bool // the region has said that it takes no click from the agent
+	unattended bool // the region has confirmed that it accepts no click from the agent
 }
 
 func newSessionQueue(session string) *sessionQueue {
 	return &sessionQueue{session: session, chain: client.NewChain[stepID]()}
 }
 
-// chainState is what the store keeps of a queue.
+// chainState is the persistent part of a [sessionQueue].
 type chainState struct {
 	Tip      wire.Tip                 `json:"tip"`
 	Renamed  string                   `json:"renamed,omitempty"`  // session that continues this one
 	Outdated bool                     `json:"outdated,omitempty"` // tip and policy must be read from the region
-	Results  map[string]callResult    `json:"endings,omitempty"`  // of the calls that are or may become the tip
-	Proofs   map[uint64][]store.Proof `json:"begun,omitempty"`    // refusals of items that wait for a stand-in
+	Results  map[string]callResult    `json:"endings,omitempty"`  // of calls that are or may become the tip
+	Proofs   map[uint64][]store.Proof `json:"begun,omitempty"`    // of rejected items that await a stand-in
 	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
 	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
 
@@ -54,7 +54,7 @@ type chainState struct {
 	Fallback fallbackState `json:"retreat,omitempty"`
 }
 
-// fallbackState says whether a queue has tried a new session, because the region refused even its simplest steps.
+// fallbackState tracks whether a queue has fallen back to a new session, because the region refused even a stand-in.
 type fallbackState int
 
 const (
@@ -63,27 +63,29 @@ const (
 	fallbackTried // until an item is finished
 )
 
+// signedStep is a stored envelope with the ID of its step.
 type signedStep struct {
 	stepID
 	Submission json.RawMessage `json:"submission"`
 }
 
-// stepID says what an envelope is for.
+// stepID identifies the item that an envelope was signed for.
 type stepID struct {
 	Seq     uint64 `json:"seq"`
 	StandIn bool   `json:"stand_in,omitempty"` // see [standInStep]
 }
 
+// keyID returns a short identifier of a key: the first bytes of its public key, in hexadecimal.
 func keyID(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Public()) }
 
-// continueInNewSession continues a queue without envelopes in a new session. Its id ends in random letters, so that no other agent
-// can open it first.
+// continueInNewSession moves a queue that has no pending envelopes to a new session. The session's ID has a random
+// suffix, so that no other agent can open it first.
 func (queue *sessionQueue) continueInNewSession(prefix string) {
 	queue.Renamed = prefix + store.NewID()
 	queue.chain.Reset(wire.Tip{})
 }
 
-// ledgerSession returns the id of the session in the ledger.
+// ledgerSession returns the ID of the queue's current session in the ledger.
 func (queue *sessionQueue) ledgerSession() string { return cmp.Or(queue.Renamed, queue.session) }
 
 // restore continues the queue from a stored [chainState]. Without a valid one, the queue tries to open its session.
@@ -97,6 +99,7 @@ func (queue *sessionQueue) restore(body []byte) {
 	}
 }
 
+// lastSignedSeq returns the highest sequence number of an item with a pending envelope, or 0 if there is none.
 func (queue *sessionQueue) lastSignedSeq() (seq uint64) {
 	for _, link := range queue.chain.Pending() {
 		seq = max(seq, link.ID.Seq)
@@ -131,6 +134,7 @@ func (queue *sessionQueue) save(tx *store.Tx) {
 		return
 	}
 
+	// Without pending envelopes, no other call can become the tip, so only the tip's result is still needed.
 	if len(queue.chain.Pending()) == 0 {
 		maps.DeleteFunc(queue.Results, func(head string, _ callResult) bool { return head != queue.Tip.Head })
 	}
@@ -142,7 +146,8 @@ func (queue *sessionQueue) save(tx *store.Tx) {
 	tx.PutChain(queue.session, homefile.Encode(&queue.chainState))
 }
 
-// prepareQueues reads from the region what the queues need for signing. It returns those that need not wait.
+// prepareQueues fetches what the queues need for signing, and returns those whose agents are not paused. After an
+// error, it begins the pauses and returns nil.
 func (sub *submitter) prepareQueues(ctx context.Context, queues []*sessionQueue) []*sessionQueue {
 	if err := sub.fetchSigningState(ctx, queues); err != nil {
 		wait := sub.pace.Submitted(err)
@@ -154,6 +159,7 @@ func (sub *submitter) prepareQueues(ctx context.Context, queues []*sessionQueue)
 	return slices.DeleteFunc(slices.Clone(queues), isPaused)
 }
 
+// fetchSigningState fetches the policy and the session tips if they are missing or outdated, and registers the agents.
 func (sub *submitter) fetchSigningState(ctx context.Context, queues []*sessionQueue) error {
 	anyOutdated := slices.ContainsFunc(queues, func(queue *sessionQueue) bool { return queue.Outdated })
 	if sub.policy == nil || anyOutdated {
@@ -178,7 +184,8 @@ func (sub *submitter) fetchSigningState(ctx context.Context, queues []*sessionQu
 	return nil
 }
 
-// fetchTip continues a queue without envelopes from where the region says that its session stands.
+// fetchTip resets a queue that has no pending envelopes to its session's tip in the region. If the session cannot be
+// read or belongs to another agent, the queue continues in a new one.
 func (sub *submitter) fetchTip(ctx context.Context, queue *sessionQueue) error {
 	session, err := sub.region.Session(ctx, queue.ledgerSession())
 	switch {
@@ -200,7 +207,8 @@ func (sub *submitter) fetchTip(ctx context.Context, queue *sessionQueue) error {
 	return nil
 }
 
-// checkRegistration prepares for the two kinds of items that depend on the agent's registration.
+// checkRegistration handles the items that depend on the agent's registration. It registers the agent before a denial
+// that starts a session, and sets queue.unattended if an item claims a click.
 func (sub *submitter) checkRegistration(ctx context.Context, queue *sessionQueue) {
 	// A denied step does not register a new agent, and the region keeps no request or reputation of an unknown one.
 	if queue.chain.Tip().Head == "" && expectsDenial(queue.items[0].Item) {
@@ -211,6 +219,7 @@ func (sub *submitter) checkRegistration(ctx context.Context, queue *sessionQueue
 	queue.unattended = slices.ContainsFunc(queue.items, (*roundItem).claimsClick) && sub.isUnattended(ctx, queue.agent)
 }
 
+// claimsClick reports whether the item is a call that was approved with a click.
 func (item *roundItem) claimsClick() bool {
 	return item.Step.To == StateComputing && bytes.Contains(item.Step.Data, []byte(`"approval":"click"`))
 }
@@ -218,7 +227,7 @@ func (item *roundItem) claimsClick() bool {
 // errChainFull indicates that the rest of a queue's steps must wait for the next round.
 var errChainFull = errors.New("the chain is full")
 
-// signQueue signs as many steps of a queue as its chain has room for.
+// signQueue signs as many of a queue's steps as its chain has room for.
 func (sub *submitter) signQueue(queue *sessionQueue) {
 	if queue.chain.Available() == 0 {
 		return
@@ -250,6 +259,7 @@ func (sub *submitter) signQueue(queue *sessionQueue) {
 	}
 }
 
+// handleSigningFailure handles an item that could not be signed. The item gets a stand-in, unless it already has one.
 func (sub *submitter) handleSigningFailure(queue *sessionQueue, item *roundItem, err error) {
 	switch {
 	case len(queue.chain.Pending()) > 0:
@@ -271,6 +281,7 @@ func (sub *submitter) signItem(queue *sessionQueue, item *roundItem, key *pci.Pr
 		return fmt.Errorf("cannot read the step in the record: got record version %d, this binary supports %d",
 			item.Version, store.ItemVersion)
 	case len(item.Proofs) > 0:
+		// A move to another region keeps a rejected item's proofs, but forgets that it needs a stand-in.
 		return errors.New("the step was rejected by another region")
 	case item.Kind == store.ItemInDoubt && queue.chain.Ahead().State == StateComputing:
 		// Only one of the call's step and its denial can open the session. The call's step has.
@@ -291,6 +302,8 @@ type itemSigner struct {
 	key   *pci.PrivateKey
 }
 
+// addEnvelope completes, redacts and signs a step, and appends its envelope to the chain. It returns [errChainFull] if
+// the chain has no room or already ends its session.
 func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	chain := s.queue.chain
 	if chain.Available() == 0 || chain.Ahead().State == StateTerminated {
@@ -325,7 +338,8 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	return err
 }
 
-// rememberResult keeps the result of a call for the step after it. Even a predicted denial may become the tip.
+// rememberResult keeps the result of a call for the next step, which reports it. Even a call whose denial is predicted
+// may become the tip.
 func (queue *sessionQueue) rememberResult(call *client.Proof, result callResult) {
 	if queue.Results == nil {
 		queue.Results = map[string]callResult{}
@@ -333,7 +347,7 @@ func (queue *sessionQueue) rememberResult(call *client.Proof, result callResult)
 	queue.Results[fmt.Sprintf("%x", call.Envelope.Digest())] = result
 }
 
-// buildFields completes the data of a step with all that depends on its place in the session.
+// buildFields returns the fields of a stored step, plus those that depend on its position in the session.
 func (s *itemSigner) buildFields(stored pci.Value) map[string]any {
 	fields := redact.Fields(stored)
 	fields["session"] = s.queue.ledgerSession()
@@ -363,7 +377,7 @@ func (s *itemSigner) buildFields(stored pci.Value) map[string]any {
 	return fields
 }
 
-// signPayload signs a payload, and adds its attachments.
+// signPayload signs a payload under the current policy, and returns the proof with its attachments.
 func (s *itemSigner) signPayload(payload *client.Payload, attachments []attachment.Attachment) (*client.Proof, error) {
 	sender := client.Sender{Key: s.key, AgentID: s.queue.agent, Attachments: client.AttachmentsPlain}
 	signingContext := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
@@ -376,7 +390,8 @@ func (s *itemSigner) signPayload(payload *client.Payload, attachments []attachme
 	return proof, nil
 }
 
-// predictsDenial predicts whether the region refuses a step by its rules. The call may have been evaluated by older ones.
+// predictsDenial reports whether the region's rules will deny a step. The call may have been evaluated under older
+// rules.
 func (s *itemSigner) predictsDenial(step store.Step) bool {
 	var data struct {
 		Tool, Approval string

@@ -17,8 +17,8 @@ import (
 
 var errNotRegistered = errors.New("the region did not register")
 
-// registerAgents registers the agents of some queues, unless the region knows them. It denies those that the region
-// refuses. Otherwise a region with open registration would take an agent for its own owner.
+// registerAgents registers the queues' agents that the region does not know, and denies those that it refuses.
+// Otherwise, a region with open registration would treat an agent as its own owner.
 func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue) error {
 	for _, queue := range queues {
 		if sub.registered[queue.agent] {
@@ -37,7 +37,8 @@ func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue
 	return nil
 }
 
-// registerAgent registers an agent if the workstation may do that, and the region does not have it.
+// registerAgent registers an agent, if this workstation joined with an invitation and the region does not know the
+// agent.
 func (o *Outbox) registerAgent(ctx context.Context, region *client.Client, agentID string) error {
 	if o.settings.TeamInvitation() == "" {
 		return nil
@@ -53,8 +54,8 @@ func (o *Outbox) registerAgent(ctx context.Context, region *client.Client, agent
 		return fmt.Errorf("%w %s: %w", errNotRegistered, agentID, explainKeyError(err))
 	}
 
-	// A workstation that joins again under its old name finds its agents' ids with the keys that have ended. The region
-	// decides whether new keys may have them.
+	// A workstation that rejoins under its old name finds its agent IDs registered with their old, inactive keys. The
+	// region decides whether the new keys may take them over.
 	hasInactiveKey := found && known.Inactive && known.PublicKey != federation.Key(key.Public()).String()
 	if found && !hasInactiveKey {
 		return nil
@@ -66,8 +67,8 @@ func (o *Outbox) registerAgent(ctx context.Context, region *client.Client, agent
 	return o.registerAsWorkstation(ctx, region, agentID, draft)
 }
 
-// OfferApprover brings the user's approver key to the team's region, where it waits for an operator. The workstation
-// must have joined with an invitation. A repeated offer changes nothing.
+// OfferApprover submits the user's approver key to the team's region, where an operator must accept it. The workstation
+// must have joined with an invitation. Repeating an offer changes nothing.
 func (o *Outbox) OfferApprover(ctx context.Context, approver pci.Signer) error {
 	region := o.Connect()
 	defer region.Close()

@@ -30,8 +30,8 @@ import (
 // A reason that this program does not know goes down the same list. TestRefusal_NeverLosesRecord in
 // agent/integration has a row for each known one.
 
-// handleResults takes the region's results for the first envelopes of a queue. It finishes items, and begins a pause if one is
-// needed.
+// handleResults applies the region's results to the first pending envelopes of a queue. It finishes items, and begins a
+// pause if one is needed.
 func (sub *submitter) handleResults(queue *sessionQueue, results []wire.ProofResult) {
 	var deadCause error // why the first envelope that must be signed again was refused
 	var status *outcome.AgentStatus
@@ -43,6 +43,7 @@ func (sub *submitter) handleResults(queue *sessionQueue, results []wire.ProofRes
 
 		matchesEnvelope := func(item *roundItem) bool { return item.Seq == settled.ID.Seq && !item.finished }
 		at := slices.IndexFunc(queue.items, matchesEnvelope)
+		// The result says nothing about a step that failed only because an earlier step in the chain did.
 		if at < 0 || settled.Follows {
 			continue
 		}
@@ -68,7 +69,8 @@ func (sub *submitter) handleResults(queue *sessionQueue, results []wire.ProofRes
 	}
 }
 
-// countRetry counts a round after which a queue must sign again, and stops a queue to which that happens again and again.
+// countRetry counts a round after which a queue must re-sign its steps. At [triesMax] it pauses the agent, and beyond
+// that it denies the agent. hasEntry reports whether the round added a ledger entry.
 func (sub *submitter) countRetry(queue *sessionQueue, cause error, hasEntry bool) {
 	queue.Tries++
 	switch {
@@ -81,7 +83,8 @@ func (sub *submitter) countRetry(queue *sessionQueue, cause error, hasEntry bool
 	}
 }
 
-// handleUndecided begins the pause after a result that decides nothing.
+// handleUndecided handles an envelope that may still be recorded. Depending on the cause, it pauses all items, pauses
+// or denies the agent, or discards the envelopes of a replaced key.
 func (sub *submitter) handleUndecided(queue *sessionQueue, result wire.ProofResult, code pci.Code, refusal error) {
 	switch {
 	case result.Receipt == nil && result.Problem == nil: // it was not sent, or the whole request failed
@@ -103,13 +106,14 @@ func (sub *submitter) handleUndecided(queue *sessionQueue, result wire.ProofResu
 	}
 }
 
-// handleDecided handles an envelope that has its entry, or will never get one. The refusal is nil if it was accepted.
+// handleDecided handles an envelope that has a ledger entry, or will never get one. It finishes the item, or replaces
+// it with a stand-in. refusal is nil if the envelope was accepted.
 func (sub *submitter) handleDecided(
 	queue *sessionQueue, item *roundItem, settled *client.Settlement[stepID], refusal error,
 ) {
 	hasEntry := settled.Status == client.Recorded
 
-	// A stand-in has nothing in it that could be left out.
+	// A stand-in cannot be simplified any further.
 	if settled.ID.StandIn {
 		if refusal != nil {
 			sub.handleRefusedStandIn(queue, refusal, hasEntry)
@@ -126,7 +130,8 @@ func (sub *submitter) handleDecided(
 	}
 	queue.storeReceipt(item, settled.Receipt)
 
-	// The region counts what was spent only in steps that it accepts.
+	// The entry of an expected denial is the call's record. But the region counts spending only in steps that it
+	// accepts, so an item that has spent something still needs a stand-in.
 	overBudget := settled.Receipt.Reason == outcome.ReasonBudgetExceeded
 	expected := settled.Receipt.Ruling != nil || item.Request != "" || overBudget
 	if refusal != nil && !item.unstored && (!expected || item.Spent != budget.Amount{}) {
@@ -136,7 +141,8 @@ func (sub *submitter) handleDecided(
 	sub.markDelivered(queue, item)
 }
 
-// handleRefusedStandIn handles the refusal of a stand-in.
+// handleRefusedStandIn schedules a new session for a queue whose stand-in was refused. If the queue has already tried
+// that, it denies the agent.
 func (sub *submitter) handleRefusedStandIn(queue *sessionQueue, refusal error, hasEntry bool) {
 	if queue.Fallback == fallbackTried {
 		sub.denyAgent(queue.agent, refusal, hasEntry)
@@ -145,10 +151,10 @@ func (sub *submitter) handleRefusedStandIn(queue *sessionQueue, refusal error, h
 	queue.Fallback = fallbackDue
 }
 
-// replaceWithStandIn gives up the step of an item. The next round signs a stand-in for it.
+// replaceWithStandIn abandons the step of an item, and saves a copy in [DirRejected]. The next round signs a stand-in.
 func (sub *submitter) replaceWithStandIn(queue *sessionQueue, item *roundItem, cause error) {
 	item.Problem = format.Truncate(cause.Error(), store.ErrorMax)
-	if item.unstored { // its call waits for the answer, and will not run
+	if item.unstored { // its call is waiting for the decision, and will not run
 		item.finished = true
 		return
 	}
@@ -156,13 +162,13 @@ func (sub *submitter) replaceWithStandIn(queue *sessionQueue, item *roundItem, c
 	if !slices.Contains(queue.Replaced, item.Seq) {
 		queue.Replaced = append(queue.Replaced, item.Seq)
 
-		// The copy is only for people, so a fault must not hold the stand-in back.
+		// The copy is only for people, so an error must not delay the stand-in.
 		name := fmt.Sprintf("%016d-%s.json", item.Seq, homefile.KeyOf(item.Session+item.At))
 		_ = homefile.WriteJSON(sub.settings.Path(DirRejected, name), item.Item, false)
 	}
 }
 
-// markDelivered finishes an item that is in the ledger.
+// markDelivered finishes an item that is in the ledger, and resets the queue's retry state.
 func (sub *submitter) markDelivered(queue *sessionQueue, item *roundItem) {
 	queue.Tries = 0
 	if queue.Fallback == fallbackTried {
@@ -175,7 +181,7 @@ func (sub *submitter) markDelivered(queue *sessionQueue, item *roundItem) {
 	item.finished = true
 }
 
-// storeReceipt stores the receipt of an item's step.
+// storeReceipt keeps the receipt of an item's step in the item and in the queue's persistent state.
 func (queue *sessionQueue) storeReceipt(item *roundItem, receipt *outcome.Receipt) {
 	item.Proofs = []store.Proof{queue.proofOf(item.Step.To, receipt)}
 	if queue.Proofs == nil {
@@ -184,6 +190,7 @@ func (queue *sessionQueue) storeReceipt(item *roundItem, receipt *outcome.Receip
 	queue.Proofs[item.Seq] = item.Proofs
 }
 
+// proofOf converts the receipt of a transition to the state to into the form that the local log stores.
 func (queue *sessionQueue) proofOf(to string, r *outcome.Receipt) store.Proof {
 	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.ledgerSession(), Reason: r.Reason}
 	p.Verdict = r.Verdict
@@ -219,7 +226,8 @@ func refusalOf(r wire.ProofResult) (code pci.Code, err error) {
 	return code, err
 }
 
-// isPermanentRefusal reports whether a node, or a proxy in front of it, has answered that repeating a request is useless.
+// isPermanentRefusal reports whether a node, or a proxy in front of it, has rejected a request in a way that a retry
+// cannot fix.
 func isPermanentRefusal(err error) bool {
 	problem, isProblem := errors.AsType[*wire.Problem](err)
 	if !isProblem {
@@ -247,7 +255,7 @@ func CauseOf(err error) error {
 	return err
 }
 
-// explainRefusal adds what to do to an error for which [isPermanentRefusal] is true.
+// explainRefusal adds advice to an error for which [isPermanentRefusal] is true.
 func explainRefusal(err error) error {
 	// The service's tunnel says what to do.
 	if problem, isProblem := errors.AsType[*wire.Problem](err); isProblem && problem.Temporary() {
@@ -256,8 +264,8 @@ func explainRefusal(err error) error {
 	return fmt.Errorf("the region's endpoint rejected this machine: check the address and the token (%w)", err)
 }
 
-// denyAgent makes the records of an agent wait, and denies its calls until the region has taken one.
-// With final, they are not sent again before a person has changed something, because each attempt would add an entry.
+// denyAgent pauses an agent's records, and denies its calls until the region has accepted one. With final, the records
+// are not resent until the terms change, because each attempt would add a ledger entry.
 func (sub *submitter) denyAgent(agent string, cause error, final bool) {
 	if known := sub.paused[agent]; known != nil && known.denies {
 		return

@@ -25,7 +25,7 @@ const (
 // receiver.
 func (o *Outbox) RulesRefreshed() <-chan struct{} { return o.refreshed }
 
-// Callbacks are what [Outbox.Serve] tells its service. None may be nil.
+// Callbacks are the functions by which [Outbox.Serve] notifies its service. None may be nil.
 type Callbacks struct {
 	Tidy   func()      // before each reading of the constitution, about once a minute
 	Report func(error) // with an error when something fails, and with nil when it works again
@@ -49,7 +49,7 @@ func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
 	})
 }
 
-// withSubmitter calls use with a submitter, and holds the drain lock meanwhile. poll is that of [durable.Lock].
+// withSubmitter calls use with a new submitter while it holds the drain lock. poll is passed to [durable.Lock].
 func (o *Outbox) withSubmitter(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
 	lock, err := durable.Lock(ctx, o.settings.Path(LockDrain), poll)
 	if err != nil {
@@ -99,7 +99,8 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 	}
 }
 
-// awaitItems waits for new items, but at most for a pause. Items of [Outbox.SubmitSoon] wait until lazyUntil.
+// awaitItems blocks until there are new items, the pause has passed, or the context ends. Items of [Outbox.SubmitSoon]
+// do not end the wait before lazyUntil.
 func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil time.Time) {
 	paused := time.After(pause)
 	var due <-chan time.Time
@@ -118,7 +119,8 @@ func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil 
 	}
 }
 
-// refreshRules reads the constitution, and returns when to do so again.
+// refreshRules fetches the constitution, and returns when to do so again. It forces the next submission if the region
+// is back online or the constitution has changed.
 func (sub *submitter) refreshRules(ctx context.Context) (next time.Time, err error) {
 	policy, err := sub.settings.Refresh(ctx)
 	wait, backOnline := sub.pace.Refreshed(err)
@@ -131,14 +133,14 @@ func (sub *submitter) refreshRules(ctx context.Context) (next time.Time, err err
 		return time.Now().Add(wait), nil
 	}
 
-	// A workstation is often offline, and then its tunnel answers with a problem. The copy stays active.
+	// A workstation is often offline, and then its tunnel responds with a problem. The stored rules stay active.
 	if _, isProblem := errors.AsType[*wire.Problem](err); isProblem && sub.policy != nil {
 		return time.Now().Add(wait), nil
 	}
 	return time.Now().Add(pauseUnreachable), err
 }
 
-// retryDelay returns how long to wait after an error. A new item ends the wait.
+// retryDelay returns how long the service waits after a submission that returned err. A new item ends the wait.
 func retryDelay(err error) time.Duration {
 	if err == nil {
 		return refreshInterval
@@ -167,6 +169,8 @@ func (o *Outbox) SubmitSoon(ctx context.Context) error {
 	return nil
 }
 
+// submitWithin wakes the service, or submits items for at most limit if there is none. Remaining items are not an
+// error.
 func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	if o.Served.Load() {
 		periodic.Wake(o.wake)
@@ -189,7 +193,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	})
 
 	switch {
-	case errors.Is(err, durable.ErrBusy):
+	case errors.Is(err, durable.ErrBusy): // another process is submitting
 		o.wakeService()
 	case !errors.Is(err, ErrUndecided) && ctx.Err() == nil:
 		return err

@@ -22,8 +22,8 @@ import (
 // to choose them so that the region refuses it. So whatever looks like a credential is replaced before signing. If the
 // region still refuses a record, a stand-in takes its place, in which they have chosen nothing.
 
-// standInStep returns the step that replaces the step of an item. It has the call's effects, the decision, the
-// result, what was spent, and the line in this machine's log. It only suspends the session, so no rule refuses it.
+// standInStep returns the stand-in for an item's step. It keeps the call's effects, decision, result and spending, and
+// the reference to this machine's log. It only suspends the session, so no rule denies it.
 func standInStep(item *store.Item) store.Step {
 	// If the step cannot be read, the effects are unknown.
 	original, _ := pci.Parse(item.Step.Data, pci.Limits{BytesMax: redact.InputBytesMax})
@@ -46,7 +46,7 @@ func standInStep(item *store.Item) store.Step {
 	return data.Step()
 }
 
-// standInMeta returns what a stand-in keeps of the meta in an item's step.
+// standInMeta returns the metadata of a stand-in, which is a bounded subset of the original step's.
 func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 	ifShort := func(value string) string {
 		if len(value) > redact.IDBytesMax {
@@ -99,7 +99,8 @@ func validEffects(data pci.Value) []effect.Effect {
 	return effects
 }
 
-// redactCredentials returns the data of a step, with a keyed digest in place of all that looks like a credential.
+// redactCredentials returns the data of a step, with a keyed digest in place of everything that looks like a
+// credential.
 func (o *Outbox) redactCredentials(data json.RawMessage) json.RawMessage {
 	if !secret.Contains(string(data)) {
 		return data
@@ -114,7 +115,8 @@ func (o *Outbox) redactCredentials(data json.RawMessage) json.RawMessage {
 	return homefile.Encode(o.redactValue(value))
 }
 
-// redactValue replaces the credentials in all strings and names of a decoded JSON value.
+// redactValue redacts the credentials in all strings and member names of a decoded JSON value. It modifies arrays in
+// place.
 func (o *Outbox) redactValue(value any) any {
 	switch value := value.(type) {
 	case string:
@@ -135,6 +137,8 @@ func (o *Outbox) redactValue(value any) any {
 	}
 }
 
+// redactString replaces each credential in text with a keyed digest. If a node would still refuse the result, it
+// replaces the whole text.
 func (o *Outbox) redactString(text string) string {
 	digest := func(credential string) string {
 		return "digest-" + o.settings.KeyedDigest("credential", credential)[:12]
@@ -157,7 +161,7 @@ func (o *Outbox) redactString(text string) string {
 }
 
 // withholdRefusedAttachments returns the attachments that a node accepts with a proof. A node requires the input and
-// the folders that a step names, so this changes the fields of a step that cannot send them.
+// the directories that a step refers to, so this also updates fields if they are withheld.
 func withholdRefusedAttachments(
 	fields map[string]any, data pci.Value, all []attachment.Attachment,
 ) []attachment.Attachment {

@@ -21,7 +21,7 @@ type Unsent struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// Status returns the records that wait, oldest first, and why the calls of agents are denied, by agent_id.
+// Status returns the queued records, oldest first, and, by agent ID, why the calls of each denied agent are denied.
 func (o *Outbox) Status() (unsent []Unsent, denied map[string]string, err error) {
 	unsent = []Unsent{}
 	err = o.store.View(func(tx *store.Tx) {

@@ -102,15 +102,16 @@ func notRunStep(denial store.Step) store.Step {
 	return (&StepData{To: StateTerminated, Meta: meta}).Step()
 }
 
-// callResult is how a call ended. The next step of its session reports that.
+// callResult is the result of a call, which the next step of its session reports.
 type callResult struct {
 	Result string `json:"result"`           // done, failed, or "" if nobody has reported one
-	Flawed bool   `json:"flawed,omitempty"` // a model's answer was cut, or has a tool call with invalid arguments
+	Flawed bool   `json:"flawed,omitempty"` // the model's response is truncated, or has a tool call with invalid arguments
 }
 
-// observedFlawed is what the NTU of a session observes for a flawed answer.
+// observedFlawed is what the NTU of a session observes for a flawed model response.
 const observedFlawed = 0.5
 
+// parseCallResult returns the result in the data of a step. It is zero unless the call has completed or failed.
 func parseCallResult(data pci.Value) callResult {
 	meta := wire.ReadCallMeta(data)
 	switch meta.Result {
@@ -127,7 +128,7 @@ func parseCallResult(data pci.Value) callResult {
 // ResultNone is the result of a call that was not allowed to run.
 const ResultNone = "none"
 
-// ResultIn returns the result of a call by the meta of its step. It is "" if the step does not say.
+// ResultIn returns the result of a call according to its step's metadata, or "" if that has none.
 func ResultIn(meta *wire.CallMeta) string {
 	stopped := meta.Verdict == wire.VerdictDenied || meta.Verdict == wire.VerdictWithheld
 	if meta.Result == "" && stopped {

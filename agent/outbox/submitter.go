@@ -18,7 +18,7 @@ import (
 )
 
 // The submitter works in rounds. A round reads the oldest items, signs their steps ahead, syncs the envelopes to the
-// store, sends those of all sessions in one request, and writes what became of them. Only one round runs at a time,
+// store, sends those of all sessions in one request, and stores the results. Only one round runs at a time,
 // so a session has one request in flight. If a process is killed, the next one finds the envelopes and sends them
 // again.
 
@@ -28,7 +28,7 @@ const (
 	pauseRefused     = 30 * time.Second
 	// PauseMax is the longest pause. A longer one comes from a wrong clock and is ignored.
 	PauseMax = 10 * time.Minute
-	triesMax = 5 // rounds in a row whose steps must be signed again, before a pause
+	triesMax = 5 // consecutive rounds whose steps must be re-signed, before a pause
 )
 
 const (
@@ -43,7 +43,7 @@ var errRejected = errors.New("no region would accept this record")
 // ErrReplaced indicates a round whose results cannot be stored. The next one works with the new store.
 var ErrReplaced = errors.New("the store was deleted or replaced while its records were being submitted")
 
-// ErrUndecided indicates that items must wait: those of one agent, or all if no node answers.
+// ErrUndecided indicates that items must wait: those of one agent, or all if no node responds.
 var ErrUndecided = errors.New("submission deferred")
 
 // pausedError says why items wait, and until when. It matches [ErrUndecided].
@@ -60,7 +60,7 @@ func (e *pausedError) Unwrap() []error { return []error{ErrUndecided, e.cause} }
 // submitter submits items. To submit those in the outbox, it must hold the drain lock.
 type submitter struct {
 	*Outbox
-	interval       time.Duration // least time between the beginnings of two rounds
+	interval       time.Duration // minimum time between the starts of two rounds
 	region         *client.Client
 	pace           Pace
 	policy         *settings.Policy // last known policy; nil: ask the region
@@ -69,7 +69,7 @@ type submitter struct {
 	submitted      int              // number of items submitted
 	hadAttachments bool             // one of them had an attachment
 
-	storeID string                   // of the store that the queues belong to; "" if their items are in none
+	storeID string                   // identifies the store of the queues' items; "" if they are unstored
 	queues  map[string]*sessionQueue // sessions with waiting items
 	paused  map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
 
@@ -77,6 +77,7 @@ type submitter struct {
 	registered map[string]bool // by agent: it needs no registration by this machine
 }
 
+// newSubmitter returns a submitter, whose region client the caller must close. With force, it ignores stored pauses.
 func (o *Outbox) newSubmitter(force bool) *submitter {
 	sub := &submitter{
 		Outbox:     o,
@@ -124,10 +125,11 @@ func (sub *submitter) submitAll(ctx context.Context) error {
 type batch struct {
 	queues        []*sessionQueue        // with their oldest items
 	pauses        map[string]store.Pause // as they were stored before the round
-	earliestPause error                  // the shortest pause that holds other items back, or nil
+	earliestPause error                  // of those that hold other items back, or nil
 }
 
-// pauseFor returns the pause of an agent's items, or with "" that of all items. It returns nil if there is none.
+// pauseFor returns the active pause of an agent's items, or of all items if agent is "". It returns nil if there is
+// none.
 func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pausedError {
 	if p := sub.paused[agent]; p != nil {
 		return p
@@ -147,14 +149,15 @@ func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pau
 	return nil
 }
 
-// pause makes the items of an agent wait, or with "" all items.
+// pause delays the items of an agent, or all items if agent is "". It does not replace an existing pause.
 func (sub *submitter) pause(agent string, cause error, wait time.Duration) {
 	if sub.paused[agent] == nil {
 		sub.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), cause: cause}
 	}
 }
 
-// handleRequestFailure begins the pauses after a request for some queues has failed as a whole.
+// handleRequestFailure handles a request that failed as a whole. After a permanent refusal, it denies the agents of the
+// queues. After any other error, it pauses all items for wait.
 func (sub *submitter) handleRequestFailure(queues []*sessionQueue, err error, wait time.Duration) {
 	if !isPermanentRefusal(err) {
 		sub.pause("", err, wait)
@@ -166,7 +169,8 @@ func (sub *submitter) handleRequestFailure(queues []*sessionQueue, err error, wa
 	}
 }
 
-// skipRefusedQueues returns the queues that are worth an attempt. It renews the pauses of the others.
+// skipRefusedQueues returns the queues to submit in this round. It omits those whose agent the region would refuse
+// again, and renews their pauses.
 func (sub *submitter) skipRefusedQueues(ctx context.Context, next batch) (worthTrying []*sessionQueue) {
 	admissions := map[string]admission{} // so that the region is asked once about an agent
 	for _, queue := range next.queues {
@@ -197,11 +201,11 @@ func (sub *submitter) skipRefusedQueues(ctx context.Context, next batch) (worthT
 	return worthTrying
 }
 
-// nextBatch chooses the work of the next round.
+// nextBatch selects the items of the next round, and skips those of paused agents.
 func (sub *submitter) nextBatch(tx *store.Tx) batch {
-	// In a new store, other items have the same numbers.
-	if origin := tx.Origin(); origin != sub.storeID {
-		sub.storeID = origin
+	// A replaced store reuses the sequence numbers for other items, so the queues are no longer valid.
+	if storeID := tx.Origin(); storeID != sub.storeID {
+		sub.storeID = storeID
 		clear(sub.queues)
 	}
 	maps.DeleteFunc(sub.queues, func(session string, queue *sessionQueue) bool {
@@ -237,12 +241,14 @@ func (sub *submitter) nextBatch(tx *store.Tx) batch {
 	return next
 }
 
-// loadQueues reads the oldest items into the queues of their sessions. Beyond the limits of a round, it reads only the items
-// for which those queues have envelopes, because their receipts may arrive in this round.
+// loadQueues loads the oldest items into the queues of their sessions, up to the limits of a round, and returns those
+// queues.
 func (sub *submitter) loadQueues(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
 	var items, size int
 	var lastSigned uint64
 	for item := range tx.Items(pausedAgents...) {
+		// Beyond the limits, load only the items that these queues have already signed, because their receipts may
+		// arrive in this round.
 		full := items >= sub.itemsMax || size >= roundBytesMax
 		if full && item.Seq > lastSigned {
 			break
@@ -267,8 +273,8 @@ func (sub *submitter) loadQueues(tx *store.Tx, pausedAgents []string) (queues []
 	return queues
 }
 
-// resetQueue returns the queue of an item's session, without items. If this process does not have it yet, it continues
-// where the last one stopped.
+// resetQueue returns the queue of an item's session, with its item list cleared. If this process has no such queue yet,
+// it restores the one that the previous process stored.
 func (sub *submitter) resetQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 	queue := sub.queues[item.Session]
 	if queue == nil {
@@ -282,7 +288,7 @@ func (sub *submitter) resetQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 	return queue
 }
 
-// runRound submits the items of a batch once.
+// runRound signs, stores and sends the envelopes of a batch once, and stores the results.
 func (sub *submitter) runRound(ctx context.Context, next batch) error {
 	clear(sub.recorded)
 	worthTrying := sub.skipRefusedQueues(ctx, next)
@@ -318,13 +324,14 @@ func (sub *submitter) runRound(ctx context.Context, next batch) error {
 	})
 }
 
-// updateStore changes the store, even if the context has ended.
+// updateStore runs change in a transaction, even if the context has ended. It returns [ErrReplaced] if the store is no
+// longer the one that the items came from.
 func (sub *submitter) updateStore(ctx context.Context, change func(*store.Tx)) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
 	return sub.store.Update(ctx, func(tx *store.Tx) error {
-		// The change would delete other items, which have the same numbers.
+		// A replaced store reuses the sequence numbers, so the change would delete other items.
 		if sub.storeID != "" && sub.storeID != tx.Origin() {
 			return ErrReplaced
 		}
@@ -359,7 +366,8 @@ func (sub *submitter) savePauses(tx *store.Tx, round batch) {
 	}
 }
 
-// sendEnvelopes sends the envelopes of some queues in one request, and settles them. It returns the queues that got an answer.
+// sendEnvelopes sends the pending envelopes of the queues in one request, and handles the results. It returns the
+// queues that got at least one result.
 func (sub *submitter) sendEnvelopes(ctx context.Context, queues []*sessionQueue) (responded []*sessionQueue) {
 	var envelopes [][]byte
 	counts := make([]int, len(queues))
@@ -393,8 +401,8 @@ func (sub *submitter) sendEnvelopes(ctx context.Context, queues []*sessionQueue)
 	return responded
 }
 
-// submitUnstored submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
-// then has its proofs.
+// submitUnstored submits an item that is not in the outbox, in a new session, and waits for the region's decision. On
+// success, the item's Proofs are set.
 func (sub *submitter) submitUnstored(ctx context.Context, item *roundItem) error {
 	queue := newSessionQueue(item.Session)
 	queue.agent = item.Agent
@@ -426,9 +434,9 @@ func (sub *submitter) submitUnstored(ctx context.Context, item *roundItem) error
 	return nil
 }
 
-// roundItem is an item in a round.
+// roundItem is an item with its state during a round.
 type roundItem struct {
 	*store.Item
-	unstored bool // the item is submitted at once, past the store
+	unstored bool // the item is submitted immediately, and is not in the outbox
 	finished bool
 }

@@ -16,24 +16,25 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A machine that has joined a team believes neither a voter nor its own files about the rules. It begins with the
-// document of its invitation, and takes a later document or a region's layer only with the signatures that activated
-// it. So operators can also loosen a rule, and nobody else can.
+// A machine that has joined a team trusts neither a voter nor its own files for the rules. It starts from the
+// document of its invitation, and adopts a later document or a region's layer only with the signatures that
+// activated it. So operators can also loosen a rule, and nobody else can.
 
-// trustRoot is what a machine has trusted when it joined a region.
+// trustRoot is the region that a machine joined, and the federation document that it trusted at that time.
 type trustRoot struct {
 	Region   string          `json:"region"`
 	Document json.RawMessage `json:"document"`
 }
 
-// chainHead is somebody's claim about the active rules.
+// chainHead is an unverified claim about the active rules, from a node or a file.
 type chainHead struct {
 	Version     int64  `json:"document_version"`
 	Digest      string `json:"document_digest"`
 	RegionRules []byte `json:"region_rules,omitempty"` // a proof
 }
 
-// evidenceSource supplies the texts that prove a head. It is a region or a [chainDir], and may lie.
+// evidenceSource supplies the documents and adoptions that prove a head. It is a region or a [chainDir], and is
+// untrusted.
 type evidenceSource interface {
 	certificate.Source
 	DocumentText(ctx context.Context, digest string) ([]byte, error)
@@ -42,20 +43,22 @@ type evidenceSource interface {
 // errUnproven indicates a head that is forged, or older than a known one.
 var errUnproven = errors.New("this machine will keep using its last verified rules")
 
+// unprovenError returns an error that matches [errUnproven].
 func unprovenError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", errUnproven, fmt.Errorf(format, args...))
 }
 
-// chain has the verified documents since an origin, and the newest verified layer of the region. Once it is shared, it
-// does not change.
+// chain holds the verified federation documents since a trust root, and the region's latest verified layer. It is
+// immutable once it is shared.
 type chain struct {
 	region      string
-	lightClient *certificate.Client // its given document is the origin's
+	lightClient *certificate.Client // starts at the trust root's document
 	layer       *entry.RegionRules  // may be nil
-	files       map[string][]byte   // the evidence, by the names of its files
+	files       map[string][]byte   // the evidence, by file name
 	policy      *Policy
 }
 
+// newChain returns a chain that has only the document of a trust root.
 func newChain(root *trustRoot) (*chain, error) {
 	document, err := federation.Parse(root.Document)
 	if err != nil {
@@ -78,6 +81,7 @@ func (c *chain) index(digest string) int {
 	return slices.IndexFunc(c.lightClient.Documents(), hasDigest)
 }
 
+// head returns the head that describes the chain's latest document and layer.
 func (c *chain) head() chainHead {
 	latest := chainHead{Version: c.last().Version, Digest: hexOf(c.last().Digest())}
 	if c.layer != nil {
@@ -86,6 +90,7 @@ func (c *chain) head() chainHead {
 	return latest
 }
 
+// rebuildPolicy derives c.policy from the latest document and the region's layer.
 func (c *chain) rebuildPolicy() {
 	var regionLayer *constitution.Layer
 	if c.layer != nil {
@@ -94,8 +99,8 @@ func (c *chain) rebuildPolicy() {
 	c.policy = regionPolicy(c.region, hexOf(c.last().Digest()), &c.last().Constitution, regionLayer)
 }
 
-// follow returns the chain that leads to a head. With an error, it returns as much as it could verify, and never less
-// than c. The error matches errUnproven unless the evidence did not answer.
+// follow verifies the path to a head, and returns the resulting chain without modifying c. With an error, it returns as
+// much as it could verify, and never less than c. The error matches errUnproven unless the source failed to respond.
 func (c *chain) follow(ctx context.Context, to chainHead, from evidenceSource) (*chain, error) {
 	next := &chain{region: c.region, lightClient: c.lightClient, layer: c.layer, files: maps.Clone(c.files)}
 	err := next.extend(ctx, to, from)
@@ -118,7 +123,7 @@ func (c *chain) follow(ctx context.Context, to chainHead, from evidenceSource) (
 	return next, err
 }
 
-// extend appends the documents up to a head.
+// extend verifies and appends the documents up to a head, one version at a time.
 func (c *chain) extend(ctx context.Context, to chainHead, from evidenceSource) error {
 	for c.last().Version < to.Version {
 		next := c.lightClient.Clone()
@@ -145,7 +150,8 @@ func (c *chain) extend(ctx context.Context, to chainHead, from evidenceSource) e
 	return nil
 }
 
-// adoptDocuments activates the documents that a light client has verified, and stores their adoptions.
+// adoptDocuments activates the documents that a light client has verified, and keeps their adoptions as evidence. It
+// fails if the latest one does not include the chain's region.
 func (c *chain) adoptDocuments(light *certificate.Client) error {
 	if _, found := light.Latest().Region(c.region); !found {
 		return unprovenError("version %d of the federation document does not include region %s",
@@ -161,7 +167,7 @@ func (c *chain) adoptDocuments(light *certificate.Client) error {
 	return nil
 }
 
-// followRestored returns the new chain of documents if the region was restored from an older backup, or else nil.
+// followRestored returns the chain that leads to a head if the region was restored from an older backup, or else nil.
 func (c *chain) followRestored(ctx context.Context, to chainHead, from evidenceSource) *chain {
 	if onlyLags := c.index(to.Digest) >= 0; onlyLags {
 		return nil
@@ -179,7 +185,8 @@ func (c *chain) followRestored(ctx context.Context, to chainHead, from evidenceS
 	return other
 }
 
-// adoptLayer replaces the region's layer by a later one. known is the newest document that this machine had before.
+// adoptLayer replaces the region's layer with the one in proof, if that is later and signed by the region's operators.
+// known is the latest document that this machine had before the current update.
 func (c *chain) adoptLayer(ctx context.Context, proof []byte, known certificate.Document, from evidenceSource) error {
 	const advice = "if the region was restored, an operator must reapply its rules"
 	if len(proof) == 0 {
@@ -210,20 +217,21 @@ func (c *chain) adoptLayer(ctx context.Context, proof []byte, known certificate.
 	return nil
 }
 
-// isLater orders two layers as the region does: by their documents, and then by their times.
+// isLater reports whether layer comes after than in the region's order: by document, and then by timestamp.
 func (c *chain) isLater(layer, than *entry.RegionRules) bool {
 	byDocument := cmp.Compare(c.index(hexOf(layer.Document)), c.index(hexOf(than.Document)))
 	byTime := cmp.Compare(layer.Proof.TimestampMicros(), than.Proof.TimestampMicros())
 	return cmp.Or(byDocument, byTime) > 0
 }
 
-// signingDocument returns the document whose operators must have signed a layer.
+// signingDocument returns the federation document whose operators must have signed a layer.
 func (c *chain) signingDocument(
 	ctx context.Context, layer *entry.RegionRules, known certificate.Document, from evidenceSource,
 ) (*federation.Document, error) {
 	named := c.index(hexOf(layer.Document))
 
-	// An operator whose removal is known could name a document from before that. A first layer can only tighten.
+	// A removed operator could name a document from before the removal, so require the operators of the known one. A
+	// first layer is exempt, because it can only tighten the rules.
 	if c.layer != nil && named < c.index(hexOf(known.Digest())) {
 		return known.Federation(), nil
 	}
@@ -231,8 +239,8 @@ func (c *chain) signingDocument(
 		return c.lightClient.Documents()[named].Federation(), nil
 	}
 
-	// The layer is older than the origin, and may be the work of former operators. Each document vouches for the one
-	// before it.
+	// The layer is older than the trust root, and former operators may have signed it. Walk backward: each document
+	// contains the digest of its predecessor.
 	document := c.first().Federation()
 	for document.CheckOperators(c.region, layer.Proof, nil) != nil {
 		if document.Version == 1 || document.Digest() == layer.Document {

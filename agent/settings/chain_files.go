@@ -15,32 +15,32 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// A chain is kept like the signed settings: in the home, in a folder outside of it, and in memory. The newest counts.
+// Like the signed settings, a chain is kept in the home, in a directory outside of it, and in memory. The latest wins.
 // Each process verifies the files once.
 
 const (
-	dirChains = "verified" // has a chainDir for each origin
+	dirChains = "verified" // has a chainDir for each trust root
 	fileHead  = "head.json"
 )
 
 func adoptionFile(version int64) string { return fmt.Sprintf("adoption-%d.json", version) }
 func documentFile(digest string) string { return "document-" + digest + ".json" }
 
-// chainDir has the head of a chain, and the evidence for it.
+// chainDir is a directory that holds the head of a chain and the evidence for it.
 type chainDir string
 
-// read returns nil for a file that cannot be read. That proves nothing, like any other wrong text.
+// read returns a file's content, or nil if it cannot be read. That fails verification like any other wrong content.
 func (d chainDir) read(name string) []byte {
 	text, _ := homefile.ReadBounded(filepath.Join(string(d), name))
 	return text
 }
 
-// AdoptionText implements evidence.
+// AdoptionText implements [evidenceSource].
 func (d chainDir) AdoptionText(_ context.Context, version int64) ([]byte, error) {
 	return d.read(adoptionFile(version)), nil
 }
 
-// DocumentText implements evidence.
+// DocumentText implements [evidenceSource].
 func (d chainDir) DocumentText(_ context.Context, digest string) ([]byte, error) {
 	return d.read(documentFile(digest)), nil
 }
@@ -58,6 +58,7 @@ func (d chainDir) save(verified *chain) error {
 	return d.write(fileHead, homefile.Marshal(verified.head()))
 }
 
+// write writes a file durably, unless it already has that content.
 func (d chainDir) write(name string, text []byte) error {
 	if bytes.Equal(d.read(name), text) {
 		return nil
@@ -65,11 +66,12 @@ func (d chainDir) write(name string, text []byte) error {
 	return homefile.WriteDurably(filepath.Join(string(d), name), text)
 }
 
-// externalChainsDir returns the folder for the second copies of a home's chains.
+// externalChainsDir returns the directory outside of a home that holds the second copies of its chains.
 func externalChainsDir(dir string) string {
 	return strings.TrimSuffix(signedPaths(dir)[0], ".json") + "-" + dirChains
 }
 
+// chainDirs returns the directories that store a chain. Only a protected home has a copy outside of it.
 func (s *Settings) chainDirs(verified *chain) []chainDir {
 	name := homefile.KeyOf(verified.region + " " + hexOf(verified.first().Digest()))
 	inside := chainDir(s.Path(dirChains, name))
@@ -91,21 +93,23 @@ func (s *Settings) trustRoot() *trustRoot {
 	}
 }
 
-// chainCache has the newest chain that a process has verified.
+// chainCache holds the latest chain that a process has verified.
 type chainCache struct {
 	mu     sync.Mutex
 	root   trustRoot
 	latest *chain
-	heads  map[chainDir][]byte // that were followed last
+	heads  map[chainDir][]byte // the head file of each directory when it was last read
 }
 
-// verifiedChain returns the newest chain in memory and in the files. The home must have an origin.
+// verifiedChain returns the latest verified chain, after following any new heads on disk. The home must have a trust
+// root.
 func (s *Settings) verifiedChain() (*chain, error) {
 	cache := &s.shared.chain
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
 
 	root := s.trustRoot()
+	// Start over if the machine has joined with another trust root since the last call.
 	if cache.latest == nil || cache.root.Region != root.Region || !bytes.Equal(cache.root.Document, root.Document) {
 		initial, err := newChain(root)
 		if err != nil {
@@ -148,7 +152,8 @@ func (s *Settings) followRegion(ctx context.Context, reported *client.Policy, re
 	}
 }
 
-// replaceChain stores a chain, unless another goroutine has replaced the one that it extends.
+// replaceChain replaces old with next in memory and on disk. It returns false if another goroutine has already replaced
+// old.
 func (s *Settings) replaceChain(old, next *chain) (replaced bool, err error) {
 	cache := &s.shared.chain
 	cache.mu.Lock()

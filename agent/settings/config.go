@@ -41,17 +41,18 @@ type Config struct {
 	Mode    string   `json:"mode"`    // [Enforce] or [Observe]
 	Nodes   []string `json:"nodes"`   // URLs of nodes of one region, in order of preference
 	Name    string   `json:"name"`    // prefix of each agent_id, such as "ada-workstation"
-	Person  string   `json:"person"`  // who answers for the agents, such as "ada@workstation"; it is in every proof
+	Person  string   `json:"person"`  // responsible for the agents, such as "ada@workstation"; it is in every proof
 	Record  string   `json:"record"`  // what the region gets of inputs and results: [RecordDigest] or [RecordFull]
-	OnPass  string   `json:"on_pass"` // answer for a harmless call: [PassDefer] or [PassAllow]
+	OnPass  string   `json:"on_pass"` // response to a harmless call: [PassDefer] or [PassAllow]
 
-	Keep    string `json:"keep,omitempty"`    // how long records are kept, such as "90d"; "": for ever
-	Archive string `json:"archive,omitempty"` // folder of the backup that must have them first, or "none"
+	Keep    string `json:"keep,omitempty"`    // how long records are kept, such as "90d"; "": forever
+	Archive string `json:"archive,omitempty"` // directory of the backup that must have them first, or "none"
 
 	Standalone bool `json:"alone,omitempty"` // the home has no user; see [OpenStandalone]
 	Local      bool `json:"local,omitempty"` // the home began with [MakeLocal]; see [Settings.IsLocal]
 }
 
+// withDefaults returns the configuration with a default in each empty field that has one.
 func (c Config) withDefaults() Config {
 	if len(c.Nodes) == 0 {
 		c.Nodes = []string{"http://127.0.0.1:8420"}
@@ -71,6 +72,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// encode returns the content of [FileConfig].
 func (c Config) encode() []byte {
 	text, _ := json.MarshalIndent(c, "", "  ") // strings and numbers can always be encoded
 	return append(text, '\n')
@@ -134,7 +136,8 @@ func (c Config) Validate() error {
 	return err
 }
 
-// parseConfig refuses unknown fields. Otherwise a misspelled option would be ignored silently.
+// parseConfig decodes and validates a configuration. It rejects unknown fields, so that a misspelled option is not
+// silently ignored.
 func parseConfig(data []byte) (Config, error) {
 	var c Config
 	dec := json.NewDecoder(bytes.NewReader(data))

@@ -43,7 +43,8 @@ func readDocumentSetting[T any](path string, parse func([]byte) (T, error)) stri
 	return ""
 }
 
-// decodeDocument reads the result of [readDocumentSetting].
+// decodeDocument decodes a result of [readDocumentSetting] into content. A setting that is not JSON is returned as the
+// error.
 func decodeDocument(setting string, content any) error {
 	if json.Unmarshal([]byte(cmp.Or(setting, "{}")), content) != nil {
 		return errors.New(setting)
@@ -65,7 +66,7 @@ func (s *Settings) Models() (*models.Config, error) {
 	return now.models, now.modelsErr
 }
 
-// CheckDocuments returns the faults in the files of the named settings. Call it before you ask for the passphrase.
+// CheckDocuments returns the errors in the files of the named settings. Call it before you ask for the passphrase.
 func (s *Settings) CheckDocuments(names ...string) (err error) {
 	if slices.Contains(names, SettingModels) {
 		err = decodeDocument(s.fileValues[SettingModels], new(any))
@@ -76,13 +77,15 @@ func (s *Settings) CheckDocuments(names ...string) (err error) {
 	return err
 }
 
-// documentEntries returns the entries of a document as JSON, by their names for a person.
+// documentEntries returns the JSON value of each entry of a document, by a human-readable name such as `"gpu" in
+// backends`.
 func documentEntries(setting string) (map[string]string, error) {
 	var top map[string]json.RawMessage
 	err := decodeDocument(setting, &top)
 	entries := map[string]string{}
 	for key, value := range top {
 		var section map[string]json.RawMessage
+		// A value that is not an object is a single entry.
 		if json.Unmarshal(value, &section) != nil {
 			entries[fmt.Sprintf("%q", key)] = string(value)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Files and folders in a home.
+// Files and directories in a home.
 const (
 	FileConfig   = "hook.json"
 	FileSecret   = "salt.key"
@@ -91,7 +91,7 @@ func (h *Home) Configure(change func(*Config)) error {
 	return h.Withdraw()
 }
 
-// Repair creates what a home lacks. It renames files that are empty or cut off, and returns a sentence about each loss.
+// Repair creates what a home lacks. It renames empty or truncated files, and returns a message about each loss.
 func Repair(dir string) (losses []string, err error) {
 	home := &Settings{Dir: dir}
 	if homefile.Missing(home.Path(FileSecret)) && !homefile.Missing(home.Path(FileStore)) {
@@ -102,7 +102,7 @@ func Repair(dir string) (losses []string, err error) {
 	for _, path := range append(home.Glob(DirKeys, "*.key"), home.Path(FileConfig), home.Path(FileSecret)) {
 		text, err := homefile.ReadOwn(path)
 		if err != nil || !isTruncated(path, text) {
-			continue // Open reports other faults
+			continue // Open reports other errors
 		}
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return losses, fmt.Errorf("failed to move a corrupt file aside: %w", err)
@@ -114,7 +114,7 @@ func Repair(dir string) (losses []string, err error) {
 	return losses, createHome(dir)
 }
 
-// isTruncated reports whether the text of a configuration, a secret or a key ends too early.
+// isTruncated reports whether a configuration or a secret ends prematurely, or a key cannot be loaded.
 func isTruncated(path string, data []byte) bool {
 	switch filepath.Base(path) {
 	case FileConfig:

@@ -34,7 +34,7 @@ func (s *Settings) AgentID(agent string) string {
 	return s.AgentPrefix() + AgentName(agent)
 }
 
-// AgentPrefix returns what the ids of this home's agents begin with.
+// AgentPrefix returns the prefix of the IDs of this home's agents.
 func (s *Settings) AgentPrefix() string {
 	if s.IsStandalone() {
 		return s.Config.Name
@@ -47,7 +47,7 @@ func (s *Settings) KeyPath(agentID string) string { return s.Path(DirKeys, agent
 
 // Keys returns the keys of this machine's agents that can be read.
 func (s *Settings) Keys() (keys []pci.Signer) {
-	files, _ := os.ReadDir(s.Path(DirKeys)) // there is no folder before the first key
+	files, _ := os.ReadDir(s.Path(DirKeys)) // there is no directory before the first key
 	for _, f := range files {
 		if key, err := pci.LoadKey(s.Path(DirKeys, f.Name())); err == nil {
 			keys = append(keys, key)
@@ -109,7 +109,7 @@ func createKey(path string) (*pci.PrivateKey, error) {
 	return pci.LoadKey(path)
 }
 
-// AgentIDOnMachine returns the agent_id of an agent after its machine got a name.
+// AgentIDOnMachine returns the ID that an agent has after its machine is renamed to name.
 func AgentIDOnMachine(agentID, name string) string {
 	_, agent, hasPrefix := strings.Cut(agentID, ".")
 	if !hasPrefix { // it is the only agent of a container
@@ -118,7 +118,8 @@ func AgentIDOnMachine(agentID, name string) string {
 	return name + "." + agent
 }
 
-// ChangeKeys stores the keys of one region and restores those of another.
+// ChangeKeys sets the agents' keys for the region from aside, and activates those that were set aside for the region
+// to, if any.
 func (s *Settings) ChangeKeys(from, to string) error {
 	activeDir := s.Path(DirKeys)
 	for _, name := range []string{from, to} {

@@ -21,7 +21,7 @@ import (
 // Two layers of rules exist only on this machine: the person's and the project's. A file with a mistake denies every
 // call that it could apply to, because otherwise a typo would switch its rules off.
 
-// FileProjectRules has the rules of a project, in its root folder.
+// FileProjectRules has the rules of a project, in its root directory.
 const FileProjectRules = "bizra.yaml"
 
 // RuleInvalidFile names the rule that takes the place of a layer with a mistake.
@@ -64,6 +64,8 @@ func hasOnlyComments(text string) bool {
 	return true
 }
 
+// checkProjectLimits returns an error if a project's layer has too many rules or patterns, or a pattern that is slow to
+// match.
 func checkProjectLimits(layer *constitution.Layer) error {
 	patterns := slices.Concat(slices.Collect(maps.Values(layer.Labels))...)
 	if len(layer.Rules) > projectRulesMax || len(patterns) > projectPatternsMax {
@@ -81,8 +83,8 @@ func checkProjectLimits(layer *constitution.Layer) error {
 	return nil
 }
 
-// ProjectLayer returns the rules of the project with a root folder, or nil if it has none. It reads the file each time.
-// The caller must not change the result.
+// ProjectLayer returns the rules of the project in the directory root, or nil if it has none. It reads the file each
+// time. The caller must not change the result.
 func (p *Policy) ProjectLayer(root string) *constitution.Layer {
 	if !filepath.IsAbs(root) {
 		return nil
@@ -92,11 +94,12 @@ func (p *Policy) ProjectLayer(root string) *constitution.Layer {
 	return p.parsed.layer(newLayerFile(text, err), effect.ProjectLayer, p.Labels)
 }
 
-// readProjectFile follows no link, because an error message could quote a secret file.
+// readProjectFile reads a project's rules, up to one byte beyond their limit. It follows no symlink, because an error
+// message could quote a secret file.
 func readProjectFile(path string) ([]byte, error) {
 	info, err := os.Lstat(path)
 	if err != nil {
-		return nil, fs.ErrNotExist // a call may name a folder of another machine, or of another user
+		return nil, fs.ErrNotExist // a call may name a directory of another machine, or of another user
 	}
 	if !info.Mode().IsRegular() {
 		return nil, errors.New("must be a regular file, not a symlink")
@@ -125,6 +128,7 @@ func (s *Settings) addPersonLayer(policy *Policy) {
 	found := constitution.Stack(policy.Person)
 	policy.missingOwnRules = removedOrChanged(signed, found)
 
+	// If both have a rule of the same name, the signed version wins.
 	found.Rules = slices.DeleteFunc(found.Rules, func(rule effect.Rule) bool {
 		return slices.ContainsFunc(signed.Rules, func(kept effect.Rule) bool { return kept.Name == rule.Name })
 	})
@@ -136,7 +140,7 @@ func (s *Settings) ownRulesChanged() bool {
 	return s.signed != nil && s.signed.Settings[SettingOwnRules] != s.ownRules.text
 }
 
-// checkOwnRules returns the mistakes in [FileRules].
+// checkOwnRules returns the errors in [FileRules].
 func (s *Settings) checkOwnRules() error {
 	policy, _ := s.PolicyOrDefault() // only its labels are needed
 	if _, err := s.ownRules.parse(effect.PersonLayer, policy.Labels); err != nil {
@@ -148,6 +152,7 @@ func (s *Settings) checkOwnRules() error {
 // layerFile is the result of reading a layer's file. It is zero if there is none.
 type layerFile struct{ text, readErr string }
 
+// newLayerFile converts the result of reading a file. A missing file is not an error.
 func newLayerFile(text []byte, err error) layerFile {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return layerFile{readErr: err.Error()}
@@ -165,7 +170,7 @@ func (f layerFile) parse(of effect.Layer, inherited map[string][]string) (*const
 // quotedBytesMax limits what a denial repeats of a file.
 const quotedBytesMax = 200
 
-// effectiveLayer returns the rules that follow from a file.
+// effectiveLayer returns the rules of a file, or a layer that denies every call if the file is invalid.
 func (f layerFile) effectiveLayer(of effect.Layer, inherited map[string][]string) *constitution.Layer {
 	layer, err := f.parse(of, inherited)
 	if err != nil {
@@ -182,6 +187,8 @@ func (f layerFile) effectiveLayer(of effect.Layer, inherited map[string][]string
 	return layer
 }
 
+// denyAllLayer returns the layer that replaces an invalid file. Its only rule denies every call, and quotes the first
+// line of cause.
 func denyAllLayer(of effect.Layer, cause error) *constitution.Layer {
 	file := FileRules + " in the bizra home directory"
 	if of == effect.ProjectLayer {
@@ -213,7 +220,7 @@ type layerKey struct {
 	inherited string // names of labels
 }
 
-// layer returns the rules that follow from a file, or nil without a file.
+// layer returns the cached [layerFile.effectiveLayer] of a file, or nil if the file is missing or empty.
 func (c *layerCache) layer(file layerFile, of effect.Layer, inherited map[string][]string) *constitution.Layer {
 	if file == (layerFile{}) {
 		return nil

@@ -25,7 +25,7 @@ func AllLimits() []Limit {
 	}
 }
 
-// Part returns the part of an amount that l is about.
+// Part returns the component of an amount that l limits: its cost or its tokens.
 func (l Limit) Part(a budget.Amount) int64 {
 	if l.OfCost {
 		return a.Cost
@@ -33,7 +33,7 @@ func (l Limit) Part(a budget.Amount) int64 {
 	return a.Tokens
 }
 
-// In returns the number for l among those for a session and a day.
+// In returns the value of l in a set of limits, or 0 if it is not set.
 func (l Limit) In(all budget.Limits) int64 {
 	if l.PerDay {
 		return l.Part(all.Day)
@@ -41,7 +41,7 @@ func (l Limit) In(all budget.Limits) int64 {
 	return l.Part(all.Session)
 }
 
-// Show returns an amount with its unit.
+// Show formats an amount in l's unit.
 func (l Limit) Show(n int64) string {
 	if l.OfCost {
 		return "$" + strconv.FormatFloat(float64(n)/budget.Dollar, 'f', -1, 64)

@@ -13,8 +13,8 @@ import (
 // A local home is one that a program has made for itself, before `bizra up`. It is an ordinary home whose region has
 // not started yet: the built-in rules decide, and the records wait in the outbox.
 
-// MakeLocal makes a folder a local home, unless it is a home already. dir must be absolute. Several processes may call
-// it at the same time.
+// MakeLocal makes dir a local home, unless it is a home already. dir must be absolute. Several processes may call it
+// at the same time.
 func MakeLocal(dir string) error {
 	if err := durable.MkdirAll(dir, homefile.DirMode); err != nil {
 		return err
@@ -39,7 +39,7 @@ func (s *Settings) IsLocal() bool {
 }
 
 // CheckNeverSetUp returns an error if a home has ever had a service, a region or an approver, as far as files show.
-// The folder need not exist.
+// The directory need not exist.
 func CheckNeverSetUp(dir string) error {
 	traces := signedPaths(dir)
 	for _, name := range []string{FileServiceLock, FileApprover, FileTeam, FilePolicy, dirRegion} {

@@ -24,7 +24,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// Policy has all that decides about calls of tools and models. It must not be changed.
+// Policy holds everything that decides tool calls and model calls. It must not be changed.
 type Policy struct {
 	Region   string `json:"region,omitempty"` // region of the constitution; "" for the built-in one
 	Hash     string `json:"policy_hash"`
@@ -54,7 +54,7 @@ type Policy struct {
 	// that has joined a team has none, because it verifies its operators' signatures.
 	Floor *Policy `json:"-"`
 
-	missingRules, missingOwnRules []string // what the files lack of Floor, and of the person's signed rules
+	missingRules, missingOwnRules []string // signed rules that the files have removed or changed
 	reported                      *Policy  // with a Floor: the region's own, which the approver may sign
 	parsed                        *layerCache
 }
@@ -96,7 +96,7 @@ func regionPolicy(region, document string, shared *constitution.Constitution, ow
 	return policy
 }
 
-// WebForms selects the team that the default rules exempt from questions about outside targets.
+// WebForms selects the team that the default rules exempt from approvals for outside targets.
 const WebForms = effect.TeamPrefix + "web-forms"
 
 // DependsOnAgent reports whether a rule depends on who makes a call, other than by exempting [WebForms] from a rule
@@ -137,7 +137,8 @@ func (s *Settings) Policy() (*Policy, error) {
 	return policy, nil
 }
 
-// verifiedPolicy returns the rules of a machine that has joined a team.
+// verifiedPolicy returns the policy of a machine that has joined a team. If the chain cannot be loaded, it returns the
+// error together with the reported policy and its floor.
 func (s *Settings) verifiedPolicy(reported *Policy) (*Policy, error) {
 	verified, err := s.verifiedChain()
 	if err != nil {
@@ -154,7 +155,8 @@ func (s *Settings) verifiedPolicy(reported *Policy) (*Policy, error) {
 	return &policy, nil
 }
 
-// withFloor returns a copy of a policy, with what it lacks of the signed one.
+// withFloor returns a copy of the reported policy. If that may be weaker than the signed policy, the copy has the
+// signed one as its Floor, and the stricter of their thresholds.
 func (s *Settings) withFloor(reported *Policy) *Policy {
 	policy := *reported
 	if s.signed == nil {
@@ -176,8 +178,8 @@ func (s *Settings) withFloor(reported *Policy) *Policy {
 	return &policy
 }
 
-// missingFrom names the parts of another policy that p does not have in the same form. If there are none, p is at least as
-// strict.
+// missingFrom names the parts of other that p lacks or has in a different or weaker form. If there are none, p is at
+// least as strict as other.
 func (p *Policy) missingFrom(other *Policy) []string {
 	names := removedOrChanged(
 		&constitution.Layer{Labels: other.Labels, Rules: other.Rules},
@@ -314,16 +316,16 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 	return policy, errors.Join(readErr, err)
 }
 
-// defaultConstitutionDigest returns a digest of the built-in constitution. It changes if another version of the program has
-// another one.
+// defaultConstitutionDigest returns a digest of the built-in constitution, which detects a copy that another version of
+// the program has cached.
 func defaultConstitutionDigest() string {
 	sum := sha256.Sum256(constitution.DefaultText())
 	return hex.EncodeToString(sum[:8])
 }
 
-// Refresh reads the rules from the region, saves them for other processes, and returns them as the region reported
-// them. In a team, rules without their operators' signatures are no error, but do not come into force; see
-// [Policy.Unproven]. It also renews [FilePassages].
+// Refresh fetches the rules from the region, saves them for other processes, and returns them as the region reported
+// them. In a team, rules that lack their operators' signatures are not an error, but do not become active; see
+// [Policy.Unproven]. It also updates [FilePassages].
 func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 	region := s.Connect(RefreshConfig())
 	defer region.Close()

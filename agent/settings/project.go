@@ -19,7 +19,8 @@ func UserHomeDir() string {
 // ProjectOf is [disk.Project] for this user.
 func ProjectOf(dir string) string { return disk.Project(dir, UserHomeDir()) }
 
-// RealProject returns the project of a folder, after following links. It returns "" if the folder does not exist.
+// RealProject returns the project of a directory, after resolving symlinks. It returns "" if the directory does not
+// exist.
 func RealProject(dir string) string {
 	target, err := filepath.EvalSymlinks(dir)
 	if err != nil || !filepath.IsAbs(target) {

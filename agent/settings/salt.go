@@ -62,7 +62,7 @@ func (s *Settings) SaltedDigest(text []byte) wire.SaltedDigest {
 	return s.computeDigest(randomHex(refBytes), text).SaltedDigest
 }
 
-// computeDigest returns the digest of a text with the salt of a reference.
+// computeDigest returns the digest of a text, with the salt that is derived from ref.
 func (s *Settings) computeDigest(ref string, text []byte) *OpenedDigest {
 	if v, err := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax}); err == nil {
 		text = v.AppendCanonical(nil) // white space must not change the digest

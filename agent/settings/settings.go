@@ -38,7 +38,7 @@ type Settings struct {
 	shared *sharedState
 }
 
-// sharedState is what all Settings that come from one [Open] have in common.
+// sharedState is shared by all Settings that come from one [Open].
 type sharedState struct {
 	signatures signatureCache
 	policies   policyCache
@@ -54,11 +54,12 @@ type sharedState struct {
 	keysMu         sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
 }
 
+// load reads the settings of a home, which it creates if necessary, and applies the approver's signature.
 func load(dir string, common *sharedState) (*Settings, error) {
 	loaded := &Settings{Dir: dir, shared: common}
 	data, err := homefile.ReadOwn(loaded.Path(FileConfig))
 
-	// A folder may begin with only a configuration. But a secret that has been used is not replaced silently.
+	// A directory may begin with only a configuration. But a secret that has been used is not replaced silently.
 	onlyConfig := err == nil && homefile.Missing(loaded.Path(FileSecret)) && homefile.Missing(loaded.Path(FileStore))
 	if errors.Is(err, fs.ErrNotExist) || onlyConfig {
 		if err := createHome(dir); err != nil {
@@ -108,6 +109,7 @@ func (s *Settings) Current() (*Settings, error) {
 	}
 	loaded.stamps = stamps
 
+	// Cache the result only if no file has just changed, because a second change might leave its stamp the same.
 	justChanged := slices.ContainsFunc(stamps, func(file homefile.Stamp) bool { return file.Changed > settled })
 	if !justChanged {
 		s.shared.latest.Store(loaded)
@@ -148,7 +150,7 @@ func (s *Settings) KeyedDigest(domain, text string) string {
 	return hex.EncodeToString(mac(s.secret, []byte("bizra-hook-"+domain+":"+text)))
 }
 
-// CallSalt returns a keyed digest of a call. The replicas of a container get the same, and nobody else can guess it.
+// CallSalt returns a keyed digest of a call. The instances of an agent get the same, and nobody else can guess it.
 func (s *Settings) CallSalt(call []byte) [32]byte {
 	key := s.secret
 	if len(s.shared.callKey) > 0 {
@@ -181,6 +183,6 @@ func (s *Settings) readStamps() []homefile.Stamp {
 		stamps[i] = homefile.StampOf(path)
 	}
 
-	// Of the region's folder, only its presence counts.
+	// Of the region's directory, only its presence counts.
 	return append(stamps, homefile.Stamp{Err: unix.Access(s.Path(dirRegion), unix.F_OK)})
 }

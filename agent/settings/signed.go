@@ -23,8 +23,8 @@ import (
 )
 
 // An agent runs as the user and may find a way to write any file of the home. So if the user has an approver key, a
-// setting is active only if that key has signed it. The signed settings are kept in the home, in a folder outside of
-// it, and in the memory of the service. The newest counts. To put back older ones or another key, a program must
+// setting is active only if that key has signed it. The signed settings are kept in the home, in a directory outside
+// of it, and in the memory of the service. The latest wins. To roll them back or substitute another key, a program must
 // replace both files and restart the service.
 
 // Names of the settings that the approver signs.
@@ -73,7 +73,8 @@ type signedFile struct {
 	Withdrawn []string        `json:"withdrawn,omitempty"` // settings whose signed value has ended; not signed
 }
 
-// parseSigned returns nil unless the text has valid settings with a valid signature.
+// parseSigned parses the content of [fileSigned], and applies its withdrawals. It returns nil unless the settings are
+// valid and signed by the key in the file. The caller must check that key; see [signedSettings.supersedes].
 func parseSigned(data []byte) *signedSettings {
 	var signed signedSettings
 	file := &signed.file
@@ -100,7 +101,7 @@ func parseSigned(data []byte) *signedSettings {
 	return &signed
 }
 
-// strictestConfig returns a configuration with the signed nodes, names and retention, and the strictest of each choice.
+// strictestConfig returns config with the signed nodes, names and retention, and the strictest value of each choice.
 func (s *signedSettings) strictestConfig(config Config) Config {
 	config.Mode = Enforce
 	config.OnPass = PassDefer
@@ -113,7 +114,7 @@ func (s *signedSettings) strictestConfig(config Config) Config {
 	return config
 }
 
-// supersedes reports whether s is newer than old and has the same key.
+// supersedes reports whether s is later than old and is signed by the same key. Anything supersedes nil.
 func (s *signedSettings) supersedes(old *signedSettings) bool {
 	switch {
 	case old == nil:
@@ -133,14 +134,14 @@ func (s *signedSettings) supersedes(old *signedSettings) bool {
 	return len(s.file.Withdrawn) > len(old.file.Withdrawn)
 }
 
-// signatureCache has the newest signed settings that a process has seen. They must not be changed.
+// signatureCache holds the latest signed settings that a process has seen. They must not be changed.
 type signatureCache struct {
 	mu     sync.Mutex
 	latest *signedSettings
 	text   []byte
 }
 
-// load returns the newest signed settings of a home, or nil. If no file has them any more, it writes them again for
+// load returns the latest signed settings of a home, or nil. If no file has them anymore, it writes them again for
 // other processes.
 func (c *signatureCache) load(dir string) *signedSettings {
 	c.mu.Lock()
@@ -177,7 +178,8 @@ func signedPaths(dir string) []string {
 	return []string{filepath.Join(copies, homefile.ShortDigest([]byte(dir))+".json"), inside}
 }
 
-// externalStateDir returns the folder with the signed settings of all homes, or "" if the user has no home folder.
+// externalStateDir returns the directory that holds a copy of the signed settings of each home, or "" if the user has
+// no home directory.
 func externalStateDir() string {
 	user, err := os.UserHomeDir()
 	if err != nil {
@@ -186,6 +188,7 @@ func externalStateDir() string {
 	return filepath.Join(user, ".local", "state", "bizra")
 }
 
+// saveSigned durably writes every copy of a home's signed settings.
 func saveSigned(dir string, f signedFile) error {
 	for _, path := range signedPaths(dir) {
 		err := durable.MkdirAll(filepath.Dir(path), homefile.DirMode)
@@ -207,7 +210,7 @@ func ForgetSignature(dir string) (err error) {
 	return errors.Join(err, os.RemoveAll(externalChainsDir(dir)))
 }
 
-// describeFile returns the setting in a file, or "" if there is no such file.
+// describeFile returns the result of setting for a file's content, or "" if the file does not exist.
 func (s *Settings) describeFile(file string, setting func([]byte) string) string {
 	text, err := homefile.ReadBounded(s.Path(file))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -265,7 +268,7 @@ func (s *Settings) applySignature() {
 	}
 }
 
-// implicitSignedSettings returns what counts as signed if there is an approver key that has signed nothing.
+// implicitSignedSettings returns the settings that count as signed while the approver key has not signed anything.
 func (s *Settings) implicitSignedSettings() *signedSettings {
 	signed := &signedSettings{Settings: maps.Clone(s.fileValues), Rules: DefaultPolicy()}
 	unset := append(withdrawableSettings(), SettingTeam, SettingOwnRules, SettingModels, SettingKeep, SettingArchive)
@@ -319,6 +322,7 @@ type Change struct {
 	Found   string `json:"found"`
 }
 
+// changedSettings returns the settings that differ from their signed values and need a signature. It ignores rules.
 func (s *Settings) changedSettings() (all []Change) {
 	for _, name := range slices.Sorted(maps.Keys(s.fileValues)) {
 		signed := s.signed.Settings[name]
@@ -376,7 +380,7 @@ type teamFile struct {
 	root    *trustRoot // nil if the file is missing or damaged
 }
 
-// readTeam reads the file once, so that the approver signs the very origin that the setting shows.
+// readTeam reads the file once, so that the approver signs the same trust root that the setting shows.
 func (s *Settings) readTeam() (team teamFile) {
 	team.setting = s.describeFile(FileTeam, func(text []byte) string {
 		if json.Unmarshal(text, &team.root) != nil {
@@ -387,7 +391,7 @@ func (s *Settings) readTeam() (team teamFile) {
 	return team
 }
 
-// Accepts reports whether a setting may have a value.
+// Accepts reports whether value is the signed value of a setting, or the home needs no signatures.
 func (s *Settings) Accepts(setting, value string) bool {
 	return s.signed == nil || s.signed.Settings[setting] == value
 }
@@ -445,8 +449,8 @@ func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
 	return h.Reload()
 }
 
-// Withdraw ends the signatures of the named settings, and of the mode and the like if they have their strictest values
-// again. To weaken them again needs a new signature.
+// Withdraw revokes the signed values of the named settings, and of each withdrawable setting that is back at its
+// strictest value. Weakening them again requires a new signature.
 func (h *Home) Withdraw(names ...string) error {
 	if h.signed == nil || h.signed.file.Key == nil {
 		return nil

@@ -20,7 +20,7 @@ import (
 // Standalone is the only agent of a home without a user.
 type Standalone struct {
 	AgentID string
-	CallKey []byte // shared by its replicas; see [Settings.CallSalt]
+	CallKey []byte // shared by its instances; see [Settings.CallSalt]
 	Key     *pci.PrivateKey
 	URL     string       // of its region
 	Client  *http.Client // reaches that URL
@@ -107,13 +107,13 @@ func (s *Settings) Nodes() []string {
 		return strings.Split(named, ",")
 	}
 
-	user, _ := os.UserHomeDir() // without it, no socket answers
+	user, _ := os.UserHomeDir() // without it, no socket is found
 	service := &url.URL{Scheme: "unix", Path: filepath.Join(string(filepath.Separator), user, ".bizra", fileNodeSocket)}
 	return []string{service.String()}
 }
 
-// AwaitRules reads the rules before the first call of a container. If that fails, the rules of an earlier start will
-// do. Without those it returns an error, because the invitation's document lacks the region's own layer.
+// AwaitRules fetches the rules before a container's first call. If that fails, it accepts the rules from an earlier
+// start. Without those it returns the error, because the invitation's document lacks the region's own layer.
 func (s *Settings) AwaitRules(ctx context.Context) error {
 	_, err := s.Refresh(ctx)
 	if err != nil && s.Refreshed().IsZero() {
@@ -122,8 +122,8 @@ func (s *Settings) AwaitRules(ctx context.Context) error {
 	return nil
 }
 
-// tokenFor returns $BIZRA_TOKEN if it is for these nodes. An agent can write other addresses into a home, and must not
-// get the token so.
+// tokenFor returns $BIZRA_TOKEN if $BIZRA_NODE names exactly these nodes. Otherwise an agent could obtain the token by
+// writing other addresses into a home.
 func tokenFor(nodes []string) string {
 	if os.Getenv("BIZRA_NODE") != strings.Join(nodes, ",") {
 		return ""

@@ -13,13 +13,14 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// envOutbox names the folder of a container, for its key and its records.
+// envOutbox names the directory for a container's key and records.
 const envOutbox = connect.OutboxEnv
 
-// joinTimeout is well below the 30 seconds for which an SDK waits for an answer.
+// joinTimeout is well below the 30 seconds for which an SDK waits for a response.
 const joinTimeout = 15 * time.Second
 
-// takeInvitation returns $BIZRA_INVITATION, and keeps a line in it from the processes that this one starts.
+// takeInvitation returns $BIZRA_INVITATION. If that is an invitation code, it replaces the variable with a placeholder,
+// so that child processes do not inherit the secret.
 func takeInvitation() string {
 	value := os.Getenv(connect.InvitationEnv)
 	if connect.IsInvitation(value) {
@@ -33,7 +34,7 @@ type container struct {
 	dir *connect.InstanceDir
 }
 
-// newContainer checks the value of $BIZRA_INVITATION, and makes the folder.
+// newContainer checks the value of $BIZRA_INVITATION, and creates the container's directory.
 func newContainer(value string) (*container, error) {
 	dir, err := connect.NewInstanceDir(value)
 	if err != nil {
@@ -42,7 +43,7 @@ func newContainer(value string) (*container, error) {
 	return &container{dir: dir}, settings.CheckStandalone(dir.Path)
 }
 
-// join returns the container's agent and its governor. The caller must close the agent.
+// join joins the region, and returns the container's agent and its home. The caller must close the agent.
 func (c *container) join(ctx context.Context) (*connect.Instance, *homedir.Home, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()

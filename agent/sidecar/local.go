@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// openLocal opens a local home in the first of the places for a user's home. It fails if other rules may be meant,
-// because those could be stricter than the default ones.
+// openLocal opens a local home in the first candidate directory. It fails if there is any sign of another setup, whose
+// rules could be stricter than the default ones.
 func openLocal(candidates []string) (*homedir.Home, error) {
 	// A deployment whose secret is missing often has the variable with an empty value.
 	for _, name := range []string{connect.InvitationEnv, envOutbox} {
@@ -27,7 +27,7 @@ func openLocal(candidates []string) (*homedir.Home, error) {
 		}
 	}
 
-	// MCP clients do not pass $BIZRA_HOME on, so a setup may be in none of the places.
+	// MCP clients do not pass $BIZRA_HOME on, so a setup may be in none of the candidates.
 	if err := settings.CheckNoOtherHome(); err != nil {
 		return nil, fmt.Errorf("local mode is disabled because %w: set %s to that directory, "+
 			"or delete this file if that setup no longer exists", err, userhome.Env)

@@ -79,6 +79,7 @@ func Relay(ctx context.Context, in io.Reader, out io.Writer) error {
 	return nil
 }
 
+// shortTempDir returns a temporary directory whose path leaves room for a socket's name.
 func shortTempDir() string {
 	if dir := os.TempDir(); filepath.IsAbs(dir) && len(dir) <= tempDirBytesMax {
 		return dir
@@ -86,7 +87,7 @@ func shortTempDir() string {
 	return "/tmp"
 }
 
-// problemOfJoin tells an SDK which of its errors to raise.
+// problemOfJoin converts an error from joining to a problem, whose status tells an SDK which error to raise.
 func problemOfJoin(err error) *wire.Problem {
 	if errors.Is(err, connect.ErrUnreachable) {
 		return newProblem(http.StatusServiceUnavailable, err)
@@ -101,7 +102,7 @@ func newProblem(status int, err error) *wire.Problem {
 	return &wire.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: err.Error()}
 }
 
-// proxyTo passes requests on unchanged, and never repeats one: the SDK does that.
+// proxyTo returns a handler that forwards requests to the region unchanged. It never retries one: the SDK does that.
 func proxyTo(region *connect.Conn) http.Handler {
 	return &httputil.ReverseProxy{
 		Transport: region,

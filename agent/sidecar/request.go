@@ -32,7 +32,7 @@ type request struct {
 	call   policy.Call
 	result govern.Result
 	size   int
-	err    error // the fields before the fault are set, so that the request can still be answered
+	err    error // why the line is invalid; the readable fields are still set, for the response
 }
 
 // response is a line of the output.
@@ -51,13 +51,14 @@ type response struct {
 	Retryable bool `json:"retryable,omitempty"`
 }
 
+// parseRequest decodes and validates a line. It always returns a request, whose err is set if the line is invalid.
 func parseRequest(line []byte) *request {
 	r := &request{size: len(line)}
 
 	// A region does not take null as the disclosure of a call without arguments.
 	r.call.Input, _ = policy.ParseInput([]byte("{}"))
 
-	// Even a line that is too long is decoded, because its answer needs the id.
+	// Even a line that is too long is decoded, because its response needs the id.
 	r.err = r.decode(line)
 	if len(line) > lineBytesMax {
 		r.err = fmt.Errorf("the line exceeds the limit of %d bytes: pass large data in a file", lineBytesMax)
@@ -101,12 +102,12 @@ func (r *request) validate() error {
 	return nil
 }
 
-// decode sets every field that it can read, even after a fault, so that the answer has the request's id. It returns
-// the first fault.
-func (r *request) decode(line []byte) (fault error) {
+// decode sets every field that it can read, even after an error, so that the response has the request's ID. It returns
+// the first error.
+func (r *request) decode(line []byte) (firstErr error) {
 	fields, err := strictjson.Object(line)
 	if err != nil {
-		fault = fmt.Errorf("failed to parse the line: %w", err)
+		firstErr = fmt.Errorf("failed to parse the line: %w", err)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
@@ -114,11 +115,11 @@ func (r *request) decode(line []byte) (fault error) {
 			continue
 		}
 		err := r.decodeField(name, fields[name])
-		if err != nil && fault == nil {
-			fault = fmt.Errorf("field %.40q: %w", name, err)
+		if err != nil && firstErr == nil {
+			firstErr = fmt.Errorf("field %.40q: %w", name, err)
 		}
 	}
-	return fault
+	return firstErr
 }
 
 // decodeField decodes one field of the line.

@@ -23,10 +23,10 @@ import (
 
 const (
 	runningMax    = 10_000    // calls without a result; a further one is denied
-	sessionsMax   = 10_000    // then an idle one is ended
-	heldBytesMax  = 256 << 20 // of the running calls, and again of the requests at work
-	inFlightMax   = 1000      // requests at work; then the input waits
-	parallelMax   = 32        // decisions at a time, and again records; each holds open files
+	sessionsMax   = 10_000    // beyond that, an idle one is ended
+	heldBytesMax  = 256 << 20 // of the running calls, and separately of the requests in flight
+	inFlightMax   = 1000      // requests in flight; beyond that, no input is read
+	parallelMax   = 32        // workers of each kind; each holds open files
 	shutdownGrace = 3 * time.Second
 )
 
@@ -37,11 +37,13 @@ const (
 func Run(ctx context.Context, opts Options) error {
 	signal.Ignore(os.Interrupt, syscall.SIGPIPE)
 	ctx = context.WithoutCancel(ctx)
+
 	signaled, release := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)
 	defer release()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	defer context.AfterFunc(signaled, func() { time.AfterFunc(shutdownGrace, stop) })()
+
 	sidecar := Open(ctx, os.Stderr, opts)
 	serve(ctx, sidecar, os.Stdin, os.Stdout)
 	return sidecar.Close(ctx)
@@ -70,7 +72,7 @@ type server struct {
 	responses                  []response // not yet written
 }
 
-// session has the newest requests of a session that later ones must wait for. Each channel is closed when its request
+// session holds the latest requests of a session that later ones must wait for. Each channel is closed when its request
 // is done.
 type session struct {
 	record.Session
@@ -81,8 +83,8 @@ type session struct {
 
 // call is a call from its first begin until it is denied or recorded.
 type call struct {
-	last    chan struct{}  // its newest request
-	allowed *request       // the begin that lets it run; it belongs to the request at work
+	last    chan struct{}  // closed when its latest request is done
+	allowed *request       // the begin that lets it run; the request in flight owns this field
 	ticket  *record.Ticket // of that begin; may be nil
 }
 
@@ -111,7 +113,7 @@ func serve(ctx context.Context, gov governor, in io.Reader, out io.Writer) {
 			}
 		}
 
-		// A nil channel turns its case off: nothing is read at a limit, and nothing is sent without an answer.
+		// A nil channel turns its case off: nothing is read at a limit, and nothing is sent without a response.
 		next := requests
 		first := response{}
 		send := chan response(nil)
@@ -147,7 +149,8 @@ func serve(ctx context.Context, gov governor, in io.Reader, out io.Writer) {
 	}
 }
 
-// hasWork reports whether anything is left to do after the last request. Answers count only while they are wanted.
+// hasWork reports whether anything is left to do after the last request. Unwritten responses count only if
+// responsesWanted is set.
 func (s *server) hasWork(responsesWanted bool) bool {
 	if s.inFlight > 0 || len(s.sessions) > 0 {
 		return true
@@ -155,6 +158,8 @@ func (s *server) hasWork(responsesWanted bool) bool {
 	return responsesWanted && len(s.responses) > 0
 }
 
+// readRequests parses each nonblank line, and sends it to requests. It closes the channel when the input or the context
+// ends.
 func readRequests(ctx context.Context, from io.Reader, requests chan<- *request) {
 	defer close(requests)
 
@@ -173,14 +178,17 @@ func readRequests(ctx context.Context, from io.Reader, requests chan<- *request)
 	}
 }
 
+// writeResponses writes each response as a line of JSON. It closes written after responses has been closed.
 func writeResponses(to io.Writer, responses <-chan response, written chan<- struct{}) {
 	defer close(written)
 	out := json.NewEncoder(to)
 	for resp := range responses {
-		_ = out.Encode(resp) // without an answer the call does not run, and the results of other calls may still arrive
+		_ = out.Encode(resp) // the call then does not run, but the results of other calls may still arrive
 	}
 }
 
+// handle dispatches a request by its op. A malformed request is denied, unless its op has no response: finish, prompt
+// or end.
 func (s *server) handle(ctx context.Context, req *request) {
 	sess := s.sessions[req.call.Session]
 	switch {
@@ -212,12 +220,13 @@ func (s *server) handle(ctx context.Context, req *request) {
 	}
 }
 
+// deny queues a denial as the response to a request.
 func (s *server) deny(req *request, format string, args ...any) {
 	s.responses = append(s.responses, response{ID: req.id, Decision: "deny", Reason: fmt.Sprintf(format, args...)})
 }
 
-// startWorker runs work in a goroutine, after some earlier requests. Then the goroutine of serve calls then, and closes the
-// returned channel.
+// startWorker runs work in a new goroutine, once the channels in after are closed and the semaphore slots has room. The
+// goroutine of serve then calls onDone, and closes the returned channel. size counts toward [heldBytesMax] until then.
 func (s *server) startWorker(slots chan struct{}, size int, after []chan struct{}, work, onDone func()) chan struct{} {
 	s.inFlight++
 	s.inFlightBytes += size
@@ -243,7 +252,8 @@ func (s *server) startWorker(slots chan struct{}, size int, after []chan struct{
 	return done
 }
 
-// openSession adds a session. If there are too many, it ends one without calls; its next call would begin a new turn.
+// openSession adds the session of a call. At [sessionsMax], it first ends an idle session, whose next call would begin
+// a new turn.
 func (s *server) openSession(ctx context.Context, c *policy.Call) *session {
 	if len(s.sessions) >= sessionsMax {
 		for _, other := range s.sessions {
@@ -257,8 +267,7 @@ func (s *server) openSession(ctx context.Context, c *policy.Call) *session {
 	return s.sessions[c.Session]
 }
 
-// handleBegin evaluates a call. It waits for the session's prompts and results, because the call's targets may come from
-// them. It waits for a finish of the same call, because otherwise one approval could let the call run twice.
+// handleBegin evaluates a call, and queues the response.
 func (s *server) handleBegin(ctx context.Context, sess *session, req *request) {
 	sess.Agent = req.call.Agent
 	sess.Dir = req.call.Dir
@@ -272,6 +281,9 @@ func (s *server) handleBegin(ctx context.Context, sess *session, req *request) {
 	var decision govern.Decision
 	var done chan struct{}
 	evaluate := func() { decision = s.Before(ctx, &req.call) }
+
+	// Wait for the session's prompts and results, because the call's targets may come from them. Also wait for a finish
+	// of the same call, because one approval could otherwise let the call run twice.
 	done = s.startWorker(s.evaluateSlots, req.size, []chan struct{}{sess.lastReport, state.last}, evaluate, func() {
 		reply := response{
 			ID:       req.id,
@@ -286,6 +298,7 @@ func (s *server) handleBegin(ctx context.Context, sess *session, req *request) {
 			Retryable: decision.Retryable,
 		}
 
+		// Only the begin that lets the call run stays counted. An allowed repeat releases the earlier begin instead.
 		released := req
 		switch {
 		case decision.Approval != "":
@@ -335,7 +348,7 @@ func (s *server) handleBundle(ctx context.Context, sess *session, req *request) 
 	})
 }
 
-// countRunning adds a begin to the running calls, or with -1 removes it. r may be nil.
+// countRunning adds a begin request to the running totals if sign is 1, or removes it if sign is -1. req may be nil.
 func (s *server) countRunning(req *request, sign int) {
 	if req != nil {
 		s.running += sign
@@ -343,14 +356,16 @@ func (s *server) countRunning(req *request, sign int) {
 	}
 }
 
-// forgetIdleCall forgets a call after a request, unless the call runs or has a later request.
+// forgetIdleCall removes a call after its request done has completed, unless the call is running or has a later
+// request.
 func (sess *session) forgetIdleCall(id string, c *call, done chan struct{}) {
 	if c.allowed == nil && c.last == done && sess.calls[id] == c {
 		delete(sess.calls, id)
 	}
 }
 
-// handlePrompt passes on what a person wrote. Without it, their targets may only cause more questions.
+// handlePrompt passes a user's prompt to the governor. A failure is only a warning: without the prompt, the targets
+// that it names can only require more approvals.
 func (s *server) handlePrompt(ctx context.Context, sess *session, req *request) {
 	if req.err != nil {
 		s.Warn("ignoring a prompt: %v", req.err)
@@ -371,7 +386,7 @@ func (s *server) handlePrompt(ctx context.Context, sess *session, req *request) 
 const notRunning = "ignoring finish for call %.40q: no begin was allowed for this session and call, " +
 	"or the call has already finished"
 
-// handleFinish records a result. The results of a session keep their order.
+// handleFinish records the result of an allowed call. The results of a session keep their order.
 func (s *server) handleFinish(ctx context.Context, sess *session, req *request) {
 	if req.err != nil { // the call has run all the same
 		s.Warn("failed to record the output of call %.40q: %v", req.call.ID, req.err)
@@ -403,7 +418,7 @@ func (s *server) handleFinish(ctx context.Context, sess *session, req *request) 
 	sess.lastReport = done
 }
 
-// endSession ends a session after all its earlier requests. Later ones wait for it.
+// endSession ends a session after all its earlier requests. Later requests wait for it.
 func (s *server) endSession(ctx context.Context, sess *session) {
 	calls := sess.calls
 	ending := sess.Session
@@ -421,6 +436,8 @@ func (s *server) endSession(ctx context.Context, sess *session) {
 		for _, c := range calls {
 			s.countRunning(c.allowed, -1)
 		}
+
+		// Keep the session if it has received another end, call or prompt in the meantime.
 		if sess.lastEnd != done {
 			return
 		}

@@ -46,7 +46,7 @@ type Sidecar struct {
 	join       func() error // joins the region of a container; nil with a user's home
 	hasRules   atomic.Bool  // of a container
 
-	// The fields below do not change after fault has become nil.
+	// The fields below do not change after setupErr has become nil.
 	mu         sync.Mutex
 	setupErr   error     // why there is no home
 	lastJoinAt time.Time // when the last attempt to join ended
@@ -63,9 +63,9 @@ type Options struct {
 	Local bool
 }
 
-// Open opens the governor of this process, and takes the secret out of $BIZRA_INVITATION. It does not fail: it writes a
-// fault to log, and denies calls while that lasts. The caller must call Close. The end of the context does not stop it,
-// because a signal must not lose records.
+// Open opens the governor of this process, and removes the secret from $BIZRA_INVITATION. It does not fail: it logs a
+// setup error, and denies calls while that persists. The caller must call Close. Canceling the context does not stop
+// the sidecar, because a signal must not lose records.
 func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
 	s := &Sidecar{log: log}
 	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -93,7 +93,7 @@ func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
 
 // open opens the user's home, or else prepares to join with an invitation. Local mode comes last.
 func (s *Sidecar) open(ctx context.Context, invitation string, opts Options) (err error) {
-	named, _ := userhome.ForHook("guard") // a container may have no home folder
+	named, _ := userhome.ForHook("guard") // a container may have no home directory
 	user, _ := os.UserHomeDir()
 
 	// An empty BIZRA_HOME must not hide the service.
@@ -140,7 +140,8 @@ func openInstalled(candidates []string) (*homedir.Home, error) {
 	return nil, nil
 }
 
-// prepareToJoin sets s.join.
+// prepareToJoin checks an invitation, which is a code or a file's path, and sets s.join. It does not contact the
+// region.
 func (s *Sidecar) prepareToJoin(ctx context.Context, invitation string) error {
 	box, err := newContainer(invitation)
 	if err != nil {
@@ -164,7 +165,8 @@ func (s *Sidecar) prepareToJoin(ctx context.Context, invitation string) error {
 	return nil
 }
 
-// startGovernor starts to work with the home.
+// startGovernor creates the governor for s.home. If no service uses that home, it also submits the outbox in the
+// background.
 func (s *Sidecar) startGovernor(ctx context.Context) {
 	s.governor = govern.New(s.home)
 
@@ -173,20 +175,20 @@ func (s *Sidecar) startGovernor(ctx context.Context) {
 		s.Warn("calls in progress will not be recorded if this process is killed: %s", record.Explain(err))
 	}
 
-	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
-	// The same goes for the service that takes over a local home.
+	// A service that restarts must get the drain lock back, so this process never holds it for long if one is
+	// installed. The same applies to the service that later takes over a local home.
 	if !exists(s.home.Dir, settings.FileServiceLock) && !s.home.IsLocal() {
 		s.background.Go(func() { s.drainOutbox(ctx) })
 	}
 }
 
-// tryToJoin makes one attempt. The caller holds mu.
+// tryToJoin makes one attempt to join the region, and records its result. The caller must hold mu.
 func (s *Sidecar) tryToJoin() {
 	s.setupErr = s.join()
 	s.lastJoinAt = time.Now()
 }
 
-// awaitHome returns nil if there is a home. A container that has not joined yet tries again.
+// awaitHome returns nil if the home is open, or else the setup error. A container that has not joined yet tries again.
 func (s *Sidecar) awaitHome() error {
 	calledAt := time.Now()
 	s.mu.Lock()
@@ -199,7 +201,7 @@ func (s *Sidecar) awaitHome() error {
 	return s.setupErr
 }
 
-// lastSetupError is like awaitHome, but begins no attempt.
+// lastSetupError is like awaitHome, but starts no new attempt to join.
 func (s *Sidecar) lastSetupError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -211,7 +213,7 @@ func exists(dir, name string) bool {
 	return err == nil
 }
 
-// drainOutbox submits the outbox until the context ends. It reports only the first fault of a series.
+// drainOutbox submits the outbox until the context ends. It logs only the first of consecutive errors.
 func (s *Sidecar) drainOutbox(ctx context.Context) {
 	failing := false
 	report := func(err error) {
@@ -223,7 +225,8 @@ func (s *Sidecar) drainOutbox(ctx context.Context) {
 	report(s.governor.Drain(ctx, report))
 }
 
-// simplifyNetworkError shortens an error of the network in a container. Its text has a made-up URL, which would mislead the reader.
+// simplifyNetworkError replaces a container's network error with [errNoResponse], because its text has a made-up URL
+// that would mislead the user. It returns other errors unchanged.
 func (s *Sidecar) simplifyNetworkError(err error) error {
 	if _, isNetworkError := errors.AsType[*url.Error](err); isNetworkError && s.agent != nil {
 		return errNoResponse
@@ -238,7 +241,8 @@ func (s *Sidecar) Warn(format string, args ...any) {
 	_, _ = fmt.Fprintf(s.log, "bizra: "+format+"\n", args...) // there is no other place to report to
 }
 
-// signingAgent returns the agent that signs for a program. It is never an agent CLI, whose record and quota are its own.
+// signingAgent returns the name of the agent that signs for a program. It is never the name of an agent CLI, which has
+// its own record and quota.
 func (s *Sidecar) signingAgent(claimed string) string {
 	if s.agent != nil {
 		return s.agent.Name
@@ -295,7 +299,8 @@ func isOutage(err error) bool {
 	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
-// prepareAgent returns an error unless there is a key and room for the agent, and there are rules.
+// prepareAgent ensures that an agent's calls can be evaluated and recorded. In a user's home, the agent needs a key and
+// room in the outbox. A container needs its rules.
 func (s *Sidecar) prepareAgent(ctx context.Context, agent string) error {
 	if s.agent == nil {
 		return cmp.Or(s.home.AddAgent(agent), s.home.Outbox().CheckRoomFor(agent))
@@ -360,6 +365,8 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	if s.owner != nil {
 		defer s.owner.Close()
 	}
+
+	// Without a home there is nothing to submit, and a running service submits the outbox itself.
 	if setupErr != nil || autostart.Running(filepath.Join(s.home.Dir, settings.FileServiceLock)) != 0 {
 		return nil // Open or Before has reported it
 	}
