@@ -15,8 +15,11 @@ func TestDowngradeLateDenial_RecordsDenialWithoutViolation(t *testing.T) {
 		item := &store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Now().Add(-age)), Step: data.Step()}
 		for _, step := range []store.Step{downgradeLateDenial(item), standInStep(item)} {
 			counts := step.To == StateComputing || bytes.Contains(step.Data, []byte(`"verdict":"denied"`))
-			if counts != want || !bytes.Contains(step.Data, []byte(`"rule":"mine"`)) {
-				t.Errorf("after %v, the step is %s; want its rule, and a violation: %v", age, step.Data, want)
+			if counts != want {
+				t.Errorf("after %v, the step %s counts as a violation: %t, want %t", age, step.Data, counts, want)
+			}
+			if !bytes.Contains(step.Data, []byte(`"rule":"mine"`)) {
+				t.Errorf("after %v, the step is %s, want it to name its rule", age, step.Data)
 			}
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeRegistry is a region that knows the agent bot. It counts the requests for the agent and for the rules.
@@ -90,9 +91,8 @@ func TestRefreshIdentity_TrustsOnlyRegionForTeams(t *testing.T) {
 		region.team = "sales"
 		<-time.After(time.Minute)
 		wantTeam("a minute after a change", running, "sales")
-		if region.agents != 2 || region.policies != 2 {
-			t.Errorf("three calls in two minutes made the requests %+v, want two of each kind", region)
-		}
+		check.Equal(t, region.agents, 2)
+		check.Equal(t, region.policies, 2)
 
 		region.team = ""
 		wantTeam("after a restart without the region", region.openOutbox(t, dir), "sales")

@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"bytes"
 	"os"
 	"testing"
 
@@ -28,9 +27,10 @@ func TestMove_KeepsOnlyRefusalsOfStoredChain(t *testing.T) {
 		return nil
 	})
 	check.NoError(t, err, o.store.View(func(tx *store.Tx) { stored = tx.Chain("s1") }))
-	if want := homefile.Encode(chainState{Proofs: begun}); !switched || !bytes.Equal(stored, want) {
-		t.Errorf("the settings were switched: %t, and the chain is %s; want true and %s", switched, stored, want)
+	if !switched {
+		t.Error("Move did not switch the settings")
 	}
+	check.Equal(t, string(stored), string(homefile.Encode(chainState{Proofs: begun})))
 }
 
 func TestMove_DoesNotSwitchSettingsAfterError(t *testing.T) {

@@ -29,9 +29,9 @@ func TestSubmitNow_DoesNotWaitForDrainLock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", governtest.DeniedCommand)); s.Decision() != "deny" || s.Output.Message != "" {
-		t.Errorf("while a service drains: %+v", s)
-	}
+	response := governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", governtest.DeniedCommand))
+	check.Equal(t, response.Decision(), "deny")
+	check.Equal(t, response.Output.Message, "")
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}

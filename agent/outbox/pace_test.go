@@ -4,34 +4,46 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestPace(t *testing.T) {
+func wantBetween(t *testing.T, got, least, most time.Duration) {
+	t.Helper()
+	if got < least {
+		t.Fatalf("the delay is %v, want at least %v", got, least)
+	}
+	if got > most {
+		t.Fatalf("the delay is %v, want at most %v", got, most)
+	}
+}
+
+func TestPace_BacksOffWithJitter(t *testing.T) {
 	var p Pace
-	down, seen := errors.New("no node answers"), map[time.Duration]bool{}
+	down, seen := errors.New("no node is responding"), map[time.Duration]bool{}
 	var longest time.Duration
 	for range 200 {
 		wait := p.Submitted(down)
 		seen[wait], longest = true, max(longest, wait)
-		if wait < pauseUnreachable || wait > pauseUnreachableMax {
-			t.Fatalf("a pause of %v, want %v to %v", wait, pauseUnreachable, pauseUnreachableMax)
-		}
+		wantBetween(t, wait, pauseUnreachable, pauseUnreachableMax)
 	}
 
-	if len(seen) < 100 || longest < pauseUnreachableMax/2 {
-		t.Errorf("200 failures give %d different pauses of up to %v, want them spread up to %v",
-			len(seen), longest, pauseUnreachableMax)
+	if len(seen) < 100 {
+		t.Errorf("200 failures give %d different pauses, want at least 100", len(seen))
 	}
-	if wait := p.Submitted(nil); wait != 0 || p.Submitted(down) != pauseUnreachable {
-		t.Error("after a success, the pauses do not begin again")
-	}
-	if wait, back := p.Refreshed(down); wait != pauseUnreachable || back {
-		t.Errorf("after a failed reading: %v, %v", wait, back)
-	}
+	wantBetween(t, longest, pauseUnreachableMax/2, pauseUnreachableMax)
+
+	// A success resets the backoff.
+	check.Equal(t, p.Submitted(nil), 0)
+	check.Equal(t, p.Submitted(down), pauseUnreachable)
+
+	wait, backOnline := p.Refreshed(down)
+	check.Equal(t, wait, pauseUnreachable)
+	check.Equal(t, backOnline, false)
 
 	for _, want := range []bool{true, false} {
-		if wait, back := p.Refreshed(nil); wait > refreshInterval || wait < refreshInterval-refreshJitter || back != want {
-			t.Errorf("after a reading: %v, %v; want about a minute, %v", wait, back, want)
-		}
+		wait, backOnline := p.Refreshed(nil)
+		wantBetween(t, wait, refreshInterval-refreshJitter, refreshInterval)
+		check.Equal(t, backOnline, want)
 	}
 }

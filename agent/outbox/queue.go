@@ -49,7 +49,7 @@ type chainState struct {
 	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
 	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
 
-	Tries    int           `json:"tries,omitempty"`    // rounds that had to be signed again, since the last finished item
+	Tries    int           `json:"tries,omitempty"`    // re-signed rounds since the last finished item
 	Replaced []uint64      `json:"replaced,omitempty"` // items that get a stand-in
 	Fallback fallbackState `json:"retreat,omitempty"`
 }

@@ -20,7 +20,9 @@ func TestOfferApprover_ReportsMissingKeyAndSilentRegion(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	check.NoError(t, key.Save(o.settings.Path(settings.TeamKeyFile(""))))
-	if err := o.OfferApprover(ended, key); !errors.Is(err, context.Canceled) || errors.Is(err, errNotRegistered) {
+	err = o.OfferApprover(ended, key)
+	check.ErrorIs(t, err, context.Canceled)
+	if errors.Is(err, errNotRegistered) {
 		t.Errorf("got %v, want only %v", err, context.Canceled)
 	}
 }

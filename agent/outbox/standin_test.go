@@ -43,8 +43,9 @@ func FuzzStandIn(f *testing.F) {
 		check.NoError(t, err)
 
 		verdict, err := fsm.EvaluateStep(toolcall.Context{Policy: rules.Policy(nil), ClaimedSNR: 1}, step)
-		if err != nil || verdict.Reason != "" {
-			t.Errorf("the stand-in of %q gets %+v (%v), want that it passes", data, verdict, err)
+		check.NoError(t, err)
+		if verdict.Reason != "" {
+			t.Errorf("the stand-in of %q gets %+v, want it to pass", data, verdict)
 		}
 	})
 }
@@ -52,8 +53,8 @@ func FuzzStandIn(f *testing.F) {
 func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 	refused := `{"command":"echo AKIA` + `Q3ZL7WN2XK5TB4YH"}`
 	for _, c := range []struct {
-		input, folders string
-		sent           int
+		input, directories string
+		sent               int
 	}{
 		{`{"command":"ls"}`, `{"dir":"/srv"}`, 2},
 		{`{"command":"ls"}`, refused, 1},
@@ -61,7 +62,7 @@ func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 	} {
 		var step StepData
 		step.Input = step.Attach(c.input)
-		step.Directories = step.Attach(c.folders)
+		step.Directories = step.Attach(c.directories)
 		data, err := pci.Parse(step.Step().Data, pci.Limits{})
 		check.NoError(t, err)
 
@@ -69,8 +70,11 @@ func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 		attachments := withholdRefusedAttachments(fields, data, step.Attachments)
 		signed, err := pci.FromGo(fields)
 		check.NoError(t, err)
-		if named := attachment.DigestsIn(signed); len(attachments) != c.sent || len(named) != c.sent {
-			t.Errorf("%+v: %d attachments are sent and %d are named", c, len(attachments), len(named))
+		if len(attachments) != c.sent {
+			t.Errorf("%+v: %d attachments are sent, want %d", c, len(attachments), c.sent)
+		}
+		if named := attachment.DigestsIn(signed); len(named) != c.sent {
+			t.Errorf("%+v: %d attachments are named, want %d", c, len(named), c.sent)
 		}
 		if attachment.IsPrivate(signed.At("input")) != (c.input == refused) {
 			t.Errorf("%+v: the signed input is %s", c, signed.At("input").Canonical())

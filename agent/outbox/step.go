@@ -105,7 +105,7 @@ func notRunStep(denial store.Step) store.Step {
 // callResult is the result of a call, which the next step of its session reports.
 type callResult struct {
 	Result string `json:"result"`           // done, failed, or "" if nobody has reported one
-	Flawed bool   `json:"flawed,omitempty"` // the model's response is truncated, or has a tool call with invalid arguments
+	Flawed bool   `json:"flawed,omitempty"` // a model response is truncated, or has invalid tool arguments
 }
 
 // observedFlawed is what the NTU of a session observes for a flawed model response.
@@ -118,8 +118,8 @@ func parseCallResult(data pci.Value) callResult {
 	case store.ResultFailed:
 		return callResult{Result: meta.Result}
 	case store.ResultDone:
-		hasResponse := meta.Inference != nil && meta.Inference.ModelResponse != nil
-		return callResult{Result: meta.Result, Flawed: hasResponse && (meta.Inference.Cut || meta.Inference.BadArguments)}
+		replied := meta.Inference != nil && meta.Inference.ModelResponse != nil
+		return callResult{Result: meta.Result, Flawed: replied && (meta.Inference.Cut || meta.Inference.BadArguments)}
 	default:
 		return callResult{}
 	}

@@ -1,7 +1,6 @@
 package outbox
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -10,7 +9,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestPause_FollowsUnreachableRegionAndIsBounded checks that an item waits for a while if no node answered.
+// TestPause_FollowsUnreachableRegionAndIsBounded checks that an item waits for a while if no node responded.
 func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 	o := newOutbox(t)
 	sub := o.newSubmitter(false)
@@ -21,8 +20,11 @@ func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 	check.NoError(t, o.SubmitNow(t.Context()))
 	var pause store.Pause
 	check.NoError(t, o.store.View(func(tx *store.Tx) { pause = tx.Pauses()[""] }))
-	if pause.Until.Before(began.Add(pauseUnreachable)) || time.Until(pause.Until) > pauseUnreachable {
-		t.Fatalf("the pause is %+v, want %v", pause, pauseUnreachable)
+	if pause.Until.Before(began.Add(pauseUnreachable)) {
+		t.Fatalf("the pause is %+v, want at least %v", pause, pauseUnreachable)
+	}
+	if time.Until(pause.Until) > pauseUnreachable {
+		t.Fatalf("the pause is %+v, want at most %v", pause, pauseUnreachable)
 	}
 
 	// A pause of a year comes from a wrong clock.
@@ -31,7 +33,8 @@ func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 		check.NoError(t, sub.updateStore(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
 
 		err := sub.submitAll(t.Context())
-		if !errors.Is(err, ErrUndecided) || strings.Contains(err.Error(), "next attempt in") != obeyed {
+		check.ErrorIs(t, err, ErrUndecided)
+		if strings.Contains(err.Error(), "next attempt in") != obeyed {
 			t.Errorf("with a pause of %v: %v, want it obeyed: %v", length, err, obeyed)
 		}
 	}

@@ -176,9 +176,12 @@ func wantRules(t *testing.T, home *Home, when, want string) {
 	check.NoError(t, err)
 
 	for name, process := range map[string]*Home{"running": home, "new": restarted} {
-		if policy := policyOf(t, process); namesOf(policy.Rules) != want || policy.Floor != nil {
-			t.Errorf("%s, a %s process has the rules %q (%s), want only %q",
-				when, name, namesOf(policy.Rules), policy.Unproven, want)
+		policy := policyOf(t, process)
+		if got := namesOf(policy.Rules); got != want {
+			t.Errorf("%s, a %s process has the rules %q (%s), want %q", when, name, got, policy.Unproven, want)
+		}
+		if policy.Floor != nil {
+			t.Errorf("%s, a %s process has a floor, want none", when, name)
 		}
 	}
 }
@@ -257,7 +260,7 @@ func TestChain_FollowsRestoredRegion(t *testing.T) {
 	wantRules(t, home, "after the restore", "first region/saved")
 
 	refresh(t, home, lost)
-	wantRules(t, home, "after a voter of the lost ledger has answered", "first region/saved")
+	wantRules(t, home, "after a voter of the lost ledger has responded", "first region/saved")
 }
 
 func TestChain_KeepsProgressOfInterruptedRefresh(t *testing.T) {
@@ -355,8 +358,11 @@ func TestChain_RejectsForgedHistories(t *testing.T) {
 		if c.Fails == histories.Document {
 			want, wantErr = c.Trusted, errUnproven
 		}
-		if !errors.Is(err, wantErr) || got.last().Digest() != want.Digest() {
-			t.Errorf("%s: got version %d (%v), want version %d (%v)", c.Name, got.last().Version, err, want.Version, wantErr)
+		if !errors.Is(err, wantErr) {
+			t.Errorf("%s: got the error %v, want %v", c.Name, err, wantErr)
+		}
+		if got.last().Digest() != want.Digest() {
+			t.Errorf("%s: got another document (version %d), want version %d", c.Name, got.last().Version, want.Version)
 		}
 	}
 }
@@ -426,8 +432,11 @@ func TestRefresh_RejectsLayerWithForgedSignature(t *testing.T) {
 
 		_, err := home.Refresh(t.Context())
 		stored, _ := os.ReadFile(home.Path(FilePolicy))
-		if (err != nil) != forges || bytes.Contains(stored, []byte("region/own")) == forges {
-			t.Errorf("forged: %t: got %v, and the stored rules %.300s", forges, err, stored)
+		if (err != nil) != forges {
+			t.Errorf("forged: %t: got the error %v, want one only for a forgery", forges, err)
+		}
+		if bytes.Contains(stored, []byte("region/own")) == forges {
+			t.Errorf("forged: %t: the stored rules are %.300s, want the layer only if it is genuine", forges, stored)
 		}
 	}
 }

@@ -1,9 +1,6 @@
 package settings
 
-import (
-	"strings"
-	"testing"
-)
+import "testing"
 
 func TestConfig_ValidatesFieldsAndNames(t *testing.T) {
 	good := Config{}.withDefaults()
@@ -21,9 +18,7 @@ func TestConfig_ValidatesFieldsAndNames(t *testing.T) {
 	} {
 		c := good
 		edit(&c)
-		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), says) {
-			t.Errorf("got %v, want an error that names %s", err, says)
-		}
+		wantError(t, c.Validate(), says)
 	}
 
 	for name, want := range map[string]string{

@@ -22,8 +22,15 @@ func TestModels_RequireSignature(t *testing.T) {
 		t.Helper()
 		c, err := service.Models()
 		check.NoError(t, err, h.Reload())
-		if got := h.Unsigned(nil); c.Backends["gpu"].URL != url || (len(got) == 0) != (unsigned == "") || !strings.Contains(fmt.Sprint(got), unsigned) {
-			t.Errorf("%s: %+v is active and %v is unsigned, want %q and %q", when, c, got, url, unsigned)
+		if got := c.Backends["gpu"].URL; got != url {
+			t.Errorf("%s: the active URL is %q, want %q", when, got, url)
+		}
+		changes := h.Unsigned(nil)
+		if (len(changes) == 0) != (unsigned == "") {
+			t.Errorf("%s: %d changes are unsigned, want %q", when, len(changes), unsigned)
+		}
+		if !strings.Contains(fmt.Sprint(changes), unsigned) {
+			t.Errorf("%s: the unsigned changes are %v, want %q", when, changes, unsigned)
 		}
 	}
 
@@ -34,9 +41,12 @@ func TestModels_RequireSignature(t *testing.T) {
 	check.NoError(t, file("http://theirs"))
 	want("after an edit", "http://ours", "http://theirs")
 	check.NoError(t, file("ours"))
-	want("with a fault", "http://ours", "line 1: backend gpu: url must be")
-	if h.CheckDocuments(settings.SettingModels) == nil || h.Sign(key, nil, settings.SettingModels) == nil {
-		t.Error("an invalid file was accepted")
+	want("with an error", "http://ours", "line 1: backend gpu: url must be")
+	if h.CheckDocuments(settings.SettingModels) == nil {
+		t.Error("CheckDocuments accepted an invalid file")
+	}
+	if h.Sign(key, nil, settings.SettingModels) == nil {
+		t.Error("Sign accepted an invalid file")
 	}
 
 	check.NoError(t, os.Remove(h.Path(settings.FileModels)))
@@ -46,7 +56,7 @@ func TestModels_RequireSignature(t *testing.T) {
 func TestModels_InvalidFileDoesNotBlockToolCalls(t *testing.T) {
 	h := governtest.NewOfflineHome(t)
 	check.NoError(t, governtest.WriteFile(h, settings.FileModels, "port: none"))
-	if _, err := h.Models(); err == nil || !strings.Contains(err.Error(), "models.yaml: line 1") {
+	if _, err := h.Models(); !strings.Contains(fmt.Sprint(err), "models.yaml: line 1") {
 		t.Errorf("the error is %v, want the file and its line", err)
 	}
 	governtest.WantVerdict(t, h, "with an invalid file", governtest.NewCall(t, "note", `{}`), effect.Allow)

@@ -33,7 +33,9 @@ func policyOf(t *testing.T, home *Home) *Policy {
 // wantError checks that the text of err contains want.
 func wantError(t *testing.T, err error, want string) {
 	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), want) {
+	if err == nil {
+		t.Errorf("got no error, want one with %q", want)
+	} else if !strings.Contains(err.Error(), want) {
 		t.Errorf("got the error %v, want one with %q", err, want)
 	}
 }

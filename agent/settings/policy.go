@@ -191,7 +191,8 @@ func (p *Policy) missingFrom(other *Policy) []string {
 	return append(names, Loosened(other, p)...)
 }
 
-// removedOrChanged returns the names of the rules of was that next removes or changes, and "labels" if it removes a pattern.
+// removedOrChanged returns the names of the rules of was that next removes or changes, and "labels" if it removes a
+// pattern.
 func removedOrChanged(was, next *constitution.Layer) (names []string) {
 	byName := make(map[string]*effect.Rule, len(next.Rules))
 	for i := range next.Rules {

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestPolicy_FileWithoutRulesFallsBackToDefault writes a policy that would let every call run.
@@ -25,9 +26,9 @@ func TestPolicy_FileWithoutRulesFallsBackToDefault(t *testing.T) {
 // TestPolicy_DefaultIsNotWrittenToRegionFile: the region's policy arrives while a hook writes the built-in one. The region's must win.
 func TestPolicy_DefaultIsNotWrittenToRegionFile(t *testing.T) {
 	h := governtest.NewHome(t)
-	if p, err := h.Policy(); err != nil || p.Region != "" {
-		t.Fatalf("the first policy is of region %q, %v", p.Region, err)
-	}
+	first, err := h.Policy()
+	check.NoError(t, err)
+	check.Equal(t, first.Region, "")
 	if _, err := os.Stat(h.Path(settings.FilePolicy)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a hook wrote the file of the region's policy: %v", err)
 	}

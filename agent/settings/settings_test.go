@@ -47,8 +47,8 @@ func FuzzSettings(f *testing.F) {
 	f.Add([]byte(`{"version":2,"nodes":["http://127.0.0.1:1"],"name":"a"}`))
 	f.Add([]byte("rules: [{name: a, deny: {tool: refund}, message: b}]"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if config, err := parseConfig(data); err == nil && config.Validate() != nil {
-			t.Fatalf("%+v was taken, want an error", config)
+		if config, err := parseConfig(data); err == nil {
+			check.NoError(t, config.Validate())
 		}
 		parseSigned(data)
 		ReceiverSetting(data)
@@ -56,8 +56,9 @@ func FuzzSettings(f *testing.F) {
 		new(policyCache).decode(data)
 
 		for _, rule := range newLayerFile(data, nil).effectiveLayer(effect.ProjectLayer, nil).Rules {
-			if rule.Decision != effect.Deny || !strings.HasPrefix(rule.Name, "project/") {
-				t.Fatalf("a project has the rule %+v, want only denials in its own name", rule)
+			check.Equal(t, rule.Decision, effect.Deny)
+			if !strings.HasPrefix(rule.Name, "project/") {
+				t.Fatalf("a project has the rule %q, want only rules in its own name", rule.Name)
 			}
 		}
 	})

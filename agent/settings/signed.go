@@ -422,8 +422,8 @@ func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
 	}
 
 	// Another process may have signed since this one read the home.
-	previous := cmp.Or(h.shared.signatures.load(h.Dir), h.signed)
-	next := signedSettings{Serial: previous.Serial + 1, Settings: maps.Clone(previous.Settings), Rules: previous.Rules, Team: previous.Team}
+	old := cmp.Or(h.shared.signatures.load(h.Dir), h.signed)
+	next := signedSettings{Serial: old.Serial + 1, Settings: maps.Clone(old.Settings), Rules: old.Rules, Team: old.Team}
 	if rules != nil {
 		next.Rules = cmp.Or(rules.reported, rules)
 	}

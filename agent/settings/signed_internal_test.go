@@ -55,7 +55,6 @@ func TestSign_KeepsEnforcingAfterError(t *testing.T) {
 	blockPath(t, signedPaths(home.Dir)[0])
 	wantError(t, home.Sign(key, nil, SettingMode), "failed to store the signed settings")
 	wantError(t, home.Withdraw(SettingMode), "failed to store the signed settings")
-	if err := home.Reload(); err != nil || home.Config.Mode != Enforce {
-		t.Errorf("the mode is %s (%v), want %s", home.Config.Mode, err, Enforce)
-	}
+	check.NoError(t, home.Reload())
+	check.Equal(t, home.Config.Mode, Enforce)
 }

@@ -1,7 +1,6 @@
 package settings_test
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -48,13 +47,17 @@ func TestSignature_IsRequiredForEachSetting(t *testing.T) {
 			return errors.Join(os.Remove(h.ApproverPath()), os.Remove(h.Path(userhome.FileSigned)))
 		}},
 	} {
-		h, key := governtest.NewSignedHome(t, settings.Observe)
-		want := h.Config
-		want.Mode = settings.Enforce
-		check.NoError(t, c.change(h), h.Reload(), h.Sign(key, nil, settings.SettingMode)) // a signature of something else does not cover the change
-		if got := governtest.UnsignedSettings(t, h); !slices.Equal(got, []string{c.setting}) || !bytes.Equal(homefile.Marshal(h.Config), homefile.Marshal(want)) || !governtest.DeniesHarmfulCall(t, h) {
-			t.Errorf("%s: unsigned are %v, and the active configuration is %+v", c.setting, got, h.Config)
-		}
+		t.Run(c.setting, func(t *testing.T) {
+			h, key := governtest.NewSignedHome(t, settings.Observe)
+			want := h.Config
+			want.Mode = settings.Enforce
+			check.NoError(t, c.change(h), h.Reload(), h.Sign(key, nil, settings.SettingMode)) // a signature of something else does not cover the change
+			check.Equal(t, governtest.UnsignedSettings(t, h), []string{c.setting})
+			check.Equal(t, h.Config, want)
+			if !governtest.DeniesHarmfulCall(t, h) {
+				t.Error("a harmful call is allowed, want the rules enforced")
+			}
+		})
 	}
 
 	h, _ := governtest.NewSignedHome(t, settings.Enforce)
@@ -75,12 +78,14 @@ func TestSignature_CannotBeRolledBack(t *testing.T) {
 	signed, err2 := os.ReadFile(h.Path(userhome.FileSigned))
 	check.NoError(t, err1, err2, h.Configure(func(c *settings.Config) { c.Mode = settings.Enforce }))
 	check.NoError(t, governtest.WriteFile(h, settings.FileConfig, string(config)), governtest.WriteFile(h, userhome.FileSigned, string(signed)))
-	if !governtest.DeniesHarmfulCall(t, h) || !slices.Equal(governtest.UnsignedSettings(t, h), []string{settings.SettingMode}) {
+	if !governtest.DeniesHarmfulCall(t, h) {
 		t.Error("the home's older files are active")
 	}
+	check.Equal(t, governtest.UnsignedSettings(t, h), []string{settings.SettingMode})
 
 	check.NoError(t, os.WriteFile(filepath.Join(os.Getenv("HOME"), ".local", "state", "bizra", homefile.ShortDigest([]byte(h.Dir))+".json"), signed, homefile.FileMode), h.Reload()) // like a service, h has seen the newer ones
-	if h.Config.Mode != settings.Enforce || !governtest.DeniesHarmfulCall(t, h) {
+	check.Equal(t, h.Config.Mode, settings.Enforce)
+	if !governtest.DeniesHarmfulCall(t, h) {
 		t.Error("two older copies are active")
 	}
 
@@ -101,8 +106,9 @@ func TestSignature_IsRequiredToWeakenRules(t *testing.T) {
 	})
 
 	check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), stricter, false))
-	if governtest.RunHook(t, h, governtest.BashBefore("s", "t", "go test")).Decision() != "deny" || len(governtest.UnsignedSettings(t, h)) > 0 {
-		t.Error("a further rule needs a signature")
+	check.Equal(t, governtest.RunHook(t, h, governtest.BashBefore("s", "t", "go test")).Decision(), "deny")
+	if got := governtest.UnsignedSettings(t, h); len(got) > 0 {
+		t.Errorf("after adding a rule, %v need a signature, want none", got)
 	}
 
 	check.NoError(t, h.Sign(key, stricter), os.Remove(h.Path(settings.FilePolicy)))

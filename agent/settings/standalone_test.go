@@ -1,6 +1,7 @@
 package settings_test
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -36,7 +37,7 @@ func TestOpen_RejectsInvalidNodeForContainerVolume(t *testing.T) {
 	check.NoError(t, volume.Configure(func(c *settings.Config) { c.Standalone = true }))
 
 	t.Setenv("BIZRA_NODE", "not a URL")
-	if _, err := settings.Open(volume.Dir); err == nil || !strings.Contains(err.Error(), "$BIZRA_NODE") {
+	if _, err := settings.Open(volume.Dir); !strings.Contains(fmt.Sprint(err), "$BIZRA_NODE") {
 		t.Errorf("Open = %v, want an error that names $BIZRA_NODE", err)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // setNewMachineEnv returns the empty home directory of a user without any of bizra's variables.
@@ -49,9 +49,11 @@ func runProgram(t *testing.T, opts Options, command string) govern.Decision {
 
 func wantDenial(t *testing.T, opts Options, command, want string) {
 	t.Helper()
-	if got := runProgram(t, opts, command); got.Verdict != effect.Deny || !strings.Contains(got.Message(), want) {
+	got := runProgram(t, opts, command)
+	if got.Verdict != effect.Deny {
 		t.Errorf("%q with %+v: %+v, want a denial with %q", command, opts, got, want)
 	}
+	wantContains(t, got.Message(), want)
 }
 
 func TestLocalMode_EnforcesDefaultRulesAndQueuesRecords(t *testing.T) {
@@ -66,9 +68,9 @@ func TestLocalMode_EnforcesDefaultRulesAndQueuesRecords(t *testing.T) {
 	var starting sync.WaitGroup
 	for range programs {
 		starting.Go(func() {
-			if got := runProgram(t, local, "touch notes"); got.Verdict != effect.Allow || got.Warning != "" {
-				t.Errorf("one of several first programs: %+v, want allow without a warning", got)
-			}
+			got := runProgram(t, local, "touch notes")
+			check.Equal(t, got.Verdict, effect.Allow)
+			check.Equal(t, got.Warning, "")
 		})
 	}
 	starting.Wait()
@@ -136,8 +138,7 @@ func TestLocalMode_DoesNotHideInstalledService(t *testing.T) {
 
 	g := Open(t.Context(), io.Discard, Options{Local: true})
 	noError(t, g.lastSetupError())
-	if g.home.Dir != installed.Dir || g.home.IsLocal() {
-		t.Errorf("the guard uses %s (local: %v), want the installed %s", g.home.Dir, g.home.IsLocal(), installed.Dir)
-	}
+	check.Equal(t, g.home.Dir, installed.Dir)
+	check.Equal(t, g.home.IsLocal(), false)
 	noError(t, g.Close(t.Context()))
 }

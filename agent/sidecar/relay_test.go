@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestRelay_ReportsInvalidInvitationAsProblem(t *testing.T) {
@@ -20,9 +21,8 @@ func TestRelay_ReportsInvalidInvitationAsProblem(t *testing.T) {
 
 	var problem wire.Problem
 	noError(t, json.Unmarshal(out.Bytes(), &problem))
-	if problem.Status != http.StatusBadRequest || !strings.Contains(problem.Detail, connect.InvitationEnv) {
-		t.Errorf("the relay wrote %s, want status 400 and the name of the variable", &out)
-	}
+	check.Equal(t, problem.Status, http.StatusBadRequest)
+	wantContains(t, problem.Detail, connect.InvitationEnv)
 }
 
 func TestProblemOfJoin_TellsOutageFromRefusal(t *testing.T) {

@@ -66,7 +66,7 @@ type server struct {
 	sessions                   map[string]*session
 	running, runningBytes      int
 	inFlight, inFlightBytes    int
-	evaluateSlots, recordSlots chan struct{} // semaphores; they are separate so that results never keep a decision waiting
+	evaluateSlots, recordSlots chan struct{} // separate semaphores, so that results never delay a decision
 	bundleSlots                chan struct{} // likewise, for bundles
 	completions                chan func()
 	responses                  []response // not yet written

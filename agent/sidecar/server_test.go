@@ -86,7 +86,7 @@ func (r *fakeGovernor) serveLines(t *testing.T, lines ...string) (responses []re
 	for line := range bytes.Lines(out.Bytes()) {
 		var a response
 		if err := json.Unmarshal(line, &a); err != nil {
-			t.Fatalf("the answer %.200q: %v", line, err)
+			t.Fatalf("the response %.200q: %v", line, err)
 		}
 		responses = append(responses, a)
 	}
@@ -105,8 +105,16 @@ func finishLine(session, call, fields string) string {
 
 func endLine(session string) string { return fmt.Sprintf(`{"op":"end","session":%q}`, session) }
 
-func countDecisions(responses []response, decision string) int {
-	return len(slices.DeleteFunc(slices.Clone(responses), func(a response) bool { return a.Decision != decision }))
+// wantDecisions stops the test unless the responses have exactly these decisions, in this order.
+func wantDecisions(t *testing.T, responses []response, want ...string) {
+	t.Helper()
+	var got []string
+	for _, resp := range responses {
+		got = append(got, resp.Decision)
+	}
+	if !slices.Equal(got, want) {
+		t.Fatalf("the decisions are %q, want %q", got, want)
+	}
 }
 
 func TestServe_DeniesMalformedLines(t *testing.T) {
@@ -135,25 +143,29 @@ func TestServe_DeniesMalformedLines(t *testing.T) {
 		{`{"id":{},"op":"begin"}`, "null", "a number or a string"},
 		{head + `,"input":"` + strings.Repeat("a", lineBytesMax) + `"}`, "7", "exceeds the limit"},
 	} {
-		var r fakeGovernor
-		got := r.serveLines(t, c.line, "", beginLine("s", "next", "t", "{}"))
-		if len(got) != 2 || string(got[0].ID) != c.id || got[0].Decision != "deny" || !strings.Contains(got[0].Reason, c.reason) || got[1].Decision != "allow" {
-			t.Errorf("%.100s and a sound line: %+v, want a denial for the id %s with %q, and then allow",
-				c.line, got, c.id, c.reason)
-		}
-		if want := []string{"begin snext", "end s"}; !slices.Equal(r.events, want) {
-			t.Errorf("%.100s: the governor got %q, want %q", c.line, r.events, want)
-		}
+		t.Run(c.reason, func(t *testing.T) {
+			var r fakeGovernor
+			got := r.serveLines(t, c.line, "", beginLine("s", "next", "t", "{}"))
+			wantDecisions(t, got, "deny", "allow")
+			check.Equal(t, string(got[0].ID), c.id)
+			wantContains(t, got[0].Reason, c.reason)
+			if want := []string{"begin snext", "end s"}; !slices.Equal(r.events, want) {
+				t.Errorf("%.100s: the governor got %q, want %q", c.line, r.events, want)
+			}
+		})
 	}
 }
 
 func TestServe_CheckNeverAllowsCall(t *testing.T) {
 	for tool, want := range map[string]string{"look": "ready", "pay": "wait", "harm": "undecided"} {
-		var r fakeGovernor
-		got := r.serveLines(t, beginLine("s", "c", tool, `{},"check":true`), finishLine("s", "c", `"output":1`))
-		if len(got) != 1 || got[0].Decision != want || slices.Contains(r.events, "finish sc") {
-			t.Errorf("a check of %s: got %+v and the events %q, want %s and no result", tool, got, r.events, want)
-		}
+		t.Run(tool, func(t *testing.T) {
+			var r fakeGovernor
+			got := r.serveLines(t, beginLine("s", "c", tool, `{},"check":true`), finishLine("s", "c", `"output":1`))
+			wantDecisions(t, got, want)
+			if slices.Contains(r.events, "finish sc") {
+				t.Errorf("the events are %q, want no result", r.events)
+			}
+		})
 	}
 }
 
@@ -161,10 +173,15 @@ func TestServe_MasksSecrets(t *testing.T) {
 	var r fakeGovernor
 	longest := strings.Repeat("a", maskBytesMax-2)
 	got := r.serveLines(t, `{"id":1,"op":"mask","text":"Use postgres://ada:hunter2secret@db/shop"}`, `{"id":2,"op":"mask","text":"`+longest+`"}`)
-	if countDecisions(got, "masked") != 2 || strings.Contains(got[0].Text, "hunter2") || !strings.HasSuffix(got[0].Text, "@db/shop") || got[1].Text != longest || len(r.events) > 0 {
-		t.Errorf("the answers are %.80v and the governor got %q, want both texts without the password, and no record",
-			got, r.events)
+	wantDecisions(t, got, "masked", "masked")
+	if strings.Contains(got[0].Text, "hunter2") {
+		t.Errorf("the masked text is %q, want no password", got[0].Text)
 	}
+	if !strings.HasSuffix(got[0].Text, "@db/shop") {
+		t.Errorf("the masked text is %q, want the rest of the URL", got[0].Text)
+	}
+	check.Equal(t, got[1].Text, longest)
+	check.Equal(t, r.events, nil)
 }
 
 func TestServe_MarksOmittedOutputAsUnread(t *testing.T) {
@@ -195,11 +212,11 @@ func TestServe_RecordsResultsOnlyForAllowedCalls(t *testing.T) {
 	var r fakeGovernor
 	got := r.serveLines(t, beginLine("s", "1", "harm", "{}"), beginLine("s", "2", "pay", "{}"), beginLine("s", "3", "t", "{}"),
 		finishLine("s", "1", `"output":1`), finishLine("s", "2", `"output":2`), finishLine("s", "3", `"output":3`), finishLine("s", "3", `"output":4`), finishLine("s", "4", `"output":5`), finishLine("other", "3", `"output":6`))
-	if countDecisions(got, "deny") != 1 || countDecisions(got, "wait") != 1 || countDecisions(got, "allow") != 1 || len(got) != 3 {
-		t.Errorf("the answers are %+v, want deny, wait and allow", got)
-	}
-	if !slices.Equal(r.outputs, []string{"false 3"}) || len(r.warnings) != 5 {
-		t.Errorf("recorded %q with the warnings %q, want one result and five warnings", r.outputs, r.warnings)
+	slices.SortFunc(got, func(a, b response) int { return strings.Compare(a.Decision, b.Decision) })
+	wantDecisions(t, got, "allow", "deny", "wait")
+	check.Equal(t, r.outputs, []string{"false 3"})
+	if len(r.warnings) != 5 {
+		t.Errorf("the warnings are %q, want five", r.warnings)
 	}
 }
 
@@ -297,10 +314,8 @@ func TestServe_LimitsRunningCalls(t *testing.T) {
 			send(endLine("s"))
 			send(beginLine("s", "after the end", "t", input))
 			wait()
-			if text := out.String(); strings.Count(text, `"allow"`) != limit+2 || !strings.Contains(text, fmt.Sprintf(`"s%d","decision":"deny"`, limit)) {
-				t.Errorf("the answers end with %s, want that only call %d is denied",
-					text[max(len(text)-400, 0):], limit)
-			}
+			check.Equal(t, strings.Count(out.String(), `"allow"`), limit+2)
+			wantContains(t, out.String(), fmt.Sprintf(`"s%d","decision":"deny"`, limit))
 		})
 	}
 }
@@ -313,8 +328,12 @@ func TestServe_EndsIdleSessionAboveLimit(t *testing.T) {
 		for i := range sessionsMax {
 			send(beginLine(fmt.Sprint(i), "1", "harm", "{}"))
 		}
-		if ended := slices.DeleteFunc(slices.Clone(r.events), func(e string) bool { return !strings.HasPrefix(e, "end") }); len(ended) != 1 || ended[0] == "end busy" {
-			t.Errorf("with one session above the limit: %q, want the end of one idle session", ended)
+		ended := slices.DeleteFunc(slices.Clone(r.events), func(e string) bool { return !strings.HasPrefix(e, "end") })
+		if len(ended) != 1 {
+			t.Errorf("with one session above the limit: %q, want one end", ended)
+		}
+		if slices.Contains(ended, "end busy") {
+			t.Error("the busy session was ended, want an idle one")
 		}
 		wait()
 	})
@@ -333,7 +352,7 @@ func TestServe_AppliesBackpressureIfParentDoesNotRead(t *testing.T) {
 		})
 		synctest.Wait()
 		if len(r.events) != inFlightMax+1 { // one response is being written
-			t.Errorf("%d requests were evaluated while nobody read the answers, want %d", len(r.events), inFlightMax+1)
+			t.Errorf("%d requests were evaluated while nobody read the responses, want %d", len(r.events), inFlightMax+1)
 		}
 
 		stop()
@@ -351,12 +370,17 @@ func FuzzRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line []byte) {
 		r := parseRequest(line)
 		if _, err := json.Marshal(response{ID: r.id}); err != nil {
-			t.Errorf("%q cannot be answered: %v", line, err)
+			t.Errorf("%q cannot get a response: %v", line, err)
 		}
-		var other struct{ Op, Session, Call, Tool string }
-		if err := json.Unmarshal(line, &other); r.err == nil && (err != nil || other.Op != r.op || other.Session != r.call.Session || other.Call != r.call.ID || other.Tool != r.call.Tool) {
-			t.Errorf("%q was accepted as %s %+v, but another parser reads %+v, %v", line, r.op, r.call, other, err)
+		if r.err != nil {
+			return
 		}
+
+		// Another parser must read an accepted line in the same way.
+		type fields struct{ Op, Session, Call, Tool string }
+		var other fields
+		check.NoError(t, json.Unmarshal(line, &other))
+		check.Equal(t, fields{Op: r.op, Session: r.call.Session, Call: r.call.ID, Tool: r.call.Tool}, other)
 	})
 }
 
@@ -391,11 +415,18 @@ func TestServe_WarnsAboutMalformedNotifications(t *testing.T) {
 		`{"op":"end"}`:                  "ignoring an end request: missing field",
 		`{"op":"prompt","session":"s"}`: "ignoring a prompt: missing field",
 	} {
-		var r fakeGovernor
-		got := r.serveLines(t, line)
-		if len(got)+len(r.events) > 0 || len(r.warnings) != 1 || !strings.HasPrefix(r.warnings[0], want) {
-			t.Errorf("%s: responses %+v, events %q and warnings %q, want only %q", line, got, r.events, r.warnings, want)
-		}
+		t.Run(line, func(t *testing.T) {
+			var r fakeGovernor
+			got := r.serveLines(t, line)
+			wantDecisions(t, got)
+			check.Equal(t, r.events, nil)
+			if len(r.warnings) != 1 {
+				t.Fatalf("the warnings are %q, want one", r.warnings)
+			}
+			if !strings.HasPrefix(r.warnings[0], want) {
+				t.Errorf("the warning is %q, want %q", r.warnings[0], want)
+			}
+		})
 	}
 }
 
@@ -438,10 +469,12 @@ func TestServe_ReportsEachFailureOfGovernor(t *testing.T) {
 
 func TestServe_DeniesMalformedOptionalFields(t *testing.T) {
 	for field, value := range map[string]string{"step": "7", "context": `{"a":1,"a":2}`, "defaults": "7", "rejected": "7"} {
-		var r fakeGovernor
-		got := r.serveLines(t, beginLine("s", "c", "t", fmt.Sprintf(`{},%q:%s`, field, value)))
-		if len(got) != 1 || got[0].Decision != "deny" || !strings.Contains(got[0].Reason, field) || len(r.events) > 0 {
-			t.Errorf("%s: %+v and the events %q, want only a denial that names the field", field, got, r.events)
-		}
+		t.Run(field, func(t *testing.T) {
+			var r fakeGovernor
+			got := r.serveLines(t, beginLine("s", "c", "t", fmt.Sprintf(`{},%q:%s`, field, value)))
+			wantDecisions(t, got, "deny")
+			wantContains(t, got[0].Reason, field)
+			check.Equal(t, r.events, nil)
+		})
 	}
 }

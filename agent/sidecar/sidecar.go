@@ -218,16 +218,16 @@ func (s *Sidecar) drainOutbox(ctx context.Context) {
 	failing := false
 	report := func(err error) {
 		if err != nil && !failing && ctx.Err() == nil {
-			s.Warn("records are queued in %s until the region accepts them: %v", s.home.Dir, s.simplifyNetworkError(err))
+			s.Warn("records are queued in %s until the region accepts them: %v", s.home.Dir, s.simplifyError(err))
 		}
 		failing = err != nil
 	}
 	report(s.governor.Drain(ctx, report))
 }
 
-// simplifyNetworkError replaces a container's network error with [errNoResponse], because its text has a made-up URL
+// simplifyError replaces a container's network error with [errNoResponse], because its text has a made-up URL
 // that would mislead the user. It returns other errors unchanged.
-func (s *Sidecar) simplifyNetworkError(err error) error {
+func (s *Sidecar) simplifyError(err error) error {
 	if _, isNetworkError := errors.AsType[*url.Error](err); isNetworkError && s.agent != nil {
 		return errNoResponse
 	}
@@ -311,7 +311,7 @@ func (s *Sidecar) prepareAgent(ctx context.Context, agent string) error {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := s.home.AwaitRules(ctx); err != nil {
-			return fmt.Errorf("no rules have been loaded yet: %w", s.simplifyNetworkError(err))
+			return fmt.Errorf("no rules have been loaded yet: %w", s.simplifyError(err))
 		}
 		s.hasRules.Store(true)
 	}
@@ -378,7 +378,7 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	defer cancel()
 
 	_, err := s.governor.Flush(ctx)
-	if errors.Is(s.simplifyNetworkError(err), errNoResponse) {
+	if errors.Is(s.simplifyError(err), errNoResponse) {
 		left, _ := s.home.Outbox().Len() // Flush has just counted them
 		err = outbox.NotSubmitted(left, errNoResponse)
 	}

@@ -46,9 +46,11 @@ func TestSidecar_FailsClosedWithAdvice(t *testing.T) {
 	} {
 		c.change(setContainerEnv(t))
 		g := Open(t.Context(), io.Discard, Options{})
-		if d := g.Before(t.Context(), newReadCall("bot")); d.Verdict != effect.Deny || !strings.Contains(d.Message(), c.want) {
+		d := g.Before(t.Context(), newReadCall("bot"))
+		if d.Verdict != effect.Deny {
 			t.Errorf("a call that only reads: %+v, want a denial with %q", d, c.want)
 		}
+		wantContains(t, d.Message(), c.want)
 		noError(t, g.End(t.Context(), record.Session{ID: "s"}))
 		noError(t, g.Close(t.Context()))
 	}
@@ -56,12 +58,14 @@ func TestSidecar_FailsClosedWithAdvice(t *testing.T) {
 
 func TestSidecar_OnlyOutageIsRetryable(t *testing.T) {
 	for line, want := range map[string]bool{unreachableInvitation(grant.Agent): true, unreachableInvitation(grant.Workstation): false} {
-		setContainerEnv(t)
-		container := openWithInvitation(t, line)
-		if got := container.Before(t.Context(), newReadCall("bot")); got.Verdict != effect.Deny || got.Retryable != want {
-			t.Errorf("a container that cannot join: %+v, want a denial with retryable = %t", got, want)
-		}
-		noError(t, container.Close(t.Context()))
+		t.Run(fmt.Sprint("retryable=", want), func(t *testing.T) {
+			setContainerEnv(t)
+			container := openWithInvitation(t, line)
+			got := container.Before(t.Context(), newReadCall("bot"))
+			check.Equal(t, got.Verdict, effect.Deny)
+			check.Equal(t, got.Retryable, want)
+			noError(t, container.Close(t.Context()))
+		})
 	}
 }
 
@@ -72,9 +76,11 @@ func TestSidecar_EnvironmentNeverOverridesService(t *testing.T) {
 	g := Open(t.Context(), &log, Options{})
 	d := g.Before(t.Context(), newReadCall("bot"))
 	noError(t, g.Close(t.Context()))
-	if _, err := os.Stat(os.Getenv(envOutbox)); d.Verdict != effect.Allow || g.home.Dir != home.Dir || err == nil || !strings.Contains(log.String(), "ignoring BIZRA_INVITATION") {
-		t.Errorf("%+v from %s with the log %q, want allow from %s, a warning, and no other folder",
-			d, g.home.Dir, &log, home.Dir)
+	check.Equal(t, d.Verdict, effect.Allow)
+	check.Equal(t, g.home.Dir, home.Dir)
+	wantContains(t, log.String(), "ignoring BIZRA_INVITATION")
+	if _, err := os.Stat(os.Getenv(envOutbox)); err == nil {
+		t.Error("the container's directory was created, want only the installed home")
 	}
 }
 
