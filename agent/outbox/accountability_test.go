@@ -3,10 +3,13 @@ package outbox
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestDowngradeLateDenial_RecordsDenialWithoutViolation(t *testing.T) {
@@ -23,4 +26,15 @@ func TestDowngradeLateDenial_RecordsDenialWithoutViolation(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestBreakerOpen_EndsAtClosingTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOutbox(t)
+		check.NoError(t, homefile.WriteJSON(o.breakerPath("bot"), time.Now().Add(time.Minute), false))
+		check.Equal(t, o.BreakerOpen("bot"), true)
+
+		<-time.After(time.Minute)
+		check.Equal(t, o.BreakerOpen("bot"), false)
+	})
 }

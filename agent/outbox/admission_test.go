@@ -2,12 +2,17 @@ package outbox
 
 import (
 	"io/fs"
+	"net/http"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -35,4 +40,75 @@ func TestAdmission_ExplainsUnusableKey(t *testing.T) {
 		t.Errorf("with a damaged key, the problem is %q, want the advice to restore it", got)
 	}
 	wantError(t, explainKeyError(&fs.PathError{Err: syscall.ENOSPC}), "free up disk space")
+}
+
+func TestCheckAdmitted_NoticesRevocationAfterTTL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		registered := &wire.Agent{AgentID: "bot", PublicKey: publicKeyOf("bot")}
+		o := (&fakeRegion{body: registered}).openOutbox(t, false)
+		check.NoError(t, o.CheckAdmitted(t.Context(), "bot"))
+
+		registered.Revoked = 1
+		<-time.After(admissionTTL)
+		check.NoError(t, o.CheckAdmitted(t.Context(), "bot"))
+
+		<-time.After(time.Second)
+		wantError(t, o.CheckAdmitted(t.Context(), "bot"), "is revoked")
+	})
+}
+
+func TestIsExpired_DistrustsFutureTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		check.Equal(t, isExpired(time.Now()), false)
+		check.Equal(t, isExpired(time.Now().Add(time.Second)), true)
+	})
+}
+
+func TestDenialReason_EndsWhenTermsChange(t *testing.T) {
+	pause := store.Pause{Denies: true, Problem: "refused", Terms: "old"}
+	check.Equal(t, (&admission{Terms: "old"}).denialReason(pause), "refused")
+	check.Equal(t, (&admission{Terms: "new"}).denialReason(pause), "")
+}
+
+func TestLastAdmission_IgnoresFileOfAnotherAgent(t *testing.T) {
+	o := newOutbox(t)
+	stored := admission{Agent: "bot", Attended: true}
+	check.NoError(t, homefile.WriteJSON(o.admissionPath("bot"), stored, false))
+	check.NoError(t, homefile.WriteJSON(o.admissionPath("other"), stored, false))
+
+	check.Equal(t, o.lastAdmission("bot"), stored)
+	check.Equal(t, o.lastAdmission("other"), admission{Agent: "other"})
+}
+
+func TestFetchAdmission_ChecksRegistration(t *testing.T) {
+	own := wire.Agent{AgentID: "bot", PublicKey: publicKeyOf("bot"), SelfRegistered: true}
+	revoked, otherKey := own, own
+	revoked.Revoked = 1
+	otherKey.PublicKey = publicKeyOf("eve")
+	unknown := fakeRegion{status: http.StatusNotFound, body: wire.Problem{Status: http.StatusNotFound}}
+	rejection := wire.Problem{Status: http.StatusForbidden, Code: new(pci.RejectRoleViolation)}
+
+	for _, c := range []struct {
+		name   string
+		region fakeRegion
+		closed bool
+		want   string // "" if the agent is admitted
+	}{
+		{name: "self-registered", region: fakeRegion{body: own}},
+		{name: "self-registered before the region closed", region: fakeRegion{body: own}, closed: true},
+		{name: "revoked", region: fakeRegion{body: revoked}, want: "is revoked"},
+		{name: "another key", region: fakeRegion{body: otherKey}, want: "different key"},
+		{name: "unknown in an open region", region: unknown},
+		{name: "unknown in a closed region", region: unknown, closed: true, want: "is not registered"},
+		{name: "rejected machine", region: fakeRegion{status: rejection.Status, body: rejection}, want: "rejected this machine"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			err := c.region.openOutbox(t, c.closed).CheckAdmitted(t.Context(), "bot")
+			if c.want == "" {
+				check.NoError(t, err)
+			} else {
+				wantError(t, err, c.want)
+			}
+		})
+	}
 }

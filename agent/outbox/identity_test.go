@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -124,4 +125,21 @@ func TestRefreshIdentity_RechecksOnlyExemptTeam(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWhoOf_RequiresRegisteredKey(t *testing.T) {
+	registered := &wire.Agent{AgentID: "bot", PublicKey: "own", Teams: []string{"finance"}}
+	check.Equal(t, whoOf("bot", "own", registered), registered.Who())
+	check.Equal(t, whoOf("bot", "other", registered), (*effect.Who)(nil))
+}
+
+func TestNeedsIdentityFetch_AfterStoredAdmissionExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOutbox(t)
+		check.NoError(t, homefile.WriteJSON(o.admissionPath("bot"), admission{Agent: "bot", Asked: time.Now()}, false))
+		check.Equal(t, o.needsIdentityFetch("bot"), false)
+
+		<-time.After(admissionTTL + time.Second)
+		check.Equal(t, o.needsIdentityFetch("bot"), true)
+	})
 }

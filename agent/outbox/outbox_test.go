@@ -36,3 +36,20 @@ func TestSubmitNow_DoesNotWaitForDrainLock(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestAdd_StartsNewSessionForAnotherAgent(t *testing.T) {
+	h := governtest.NewHome(t)
+	add := func(agent string) (session string) {
+		item := &store.Item{Agent: agent, Step: (&outbox.StepData{To: outbox.StateSuspended}).Step()}
+		check.NoError(t, h.Store.Update(t.Context(), func(tx *store.Tx) error {
+			return h.Outbox().Add(tx, tx.Turn("s"), item)
+		}))
+		return item.Session
+	}
+
+	first := add("ada.a")
+	check.Equal(t, add("ada.a"), first)
+	if got := add("ada.b"); got == first {
+		t.Errorf("another agent continues the session %s, want a new one", got)
+	}
+}

@@ -39,3 +39,33 @@ func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestUpdateStore_RejectsReplacedStore(t *testing.T) {
+	sub, _ := newSigningQueue(t, &store.Item{})
+	check.NoError(t, sub.updateStore(t.Context(), func(tx *store.Tx) { sub.storeID = tx.Origin() }))
+	check.NoError(t, sub.updateStore(t.Context(), func(*store.Tx) {}))
+
+	sub.storeID = "a deleted store"
+	check.ErrorIs(t, sub.updateStore(t.Context(), func(*store.Tx) {}), ErrReplaced)
+}
+
+func TestNextBatch_ForgetsQueuesOfReplacedStore(t *testing.T) {
+	sub, _ := newSigningQueue(t, &store.Item{})
+	check.NoError(t, sub.store.Update(t.Context(), func(tx *store.Tx) error {
+		return sub.CloseSession(tx, tx.Turn("s"), "bot", "s")
+	}))
+	nextQueue := func() *sessionQueue {
+		check.NoError(t, sub.store.View(func(tx *store.Tx) { sub.nextBatch(tx) }))
+		return sub.queues["s"]
+	}
+
+	first := nextQueue()
+	if nextQueue() != first {
+		t.Error("the queue was restored again from the same store, want it kept")
+	}
+
+	sub.storeID = "a deleted store"
+	if nextQueue() == first {
+		t.Error("the queue of a deleted store was kept, want a new one")
+	}
+}

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -34,7 +36,8 @@ type fakeVoter struct {
 	layer      []byte
 	responses  map[string][]byte // by path
 	millis     int64
-	forges     bool // its next proofs have wrong signatures
+	forges     bool   // its next proofs have wrong signatures
+	policyHash string // reported instead of the real one, if set
 }
 
 func ruleText(name string) string {
@@ -123,7 +126,7 @@ func (v fakeVoter) RoundTrip(request *http.Request) (*http.Response, error) {
 	text, found := v.responses[request.URL.Path]
 	if document := v.federation.Document; request.URL.Path == "/v1/policy" {
 		text = homefile.Encode(client.Policy{
-			PolicyHash:     document.Constitution.PolicyHash(),
+			PolicyHash:     cmp.Or(v.policyHash, document.Constitution.PolicyHash()),
 			Region:         "a",
 			Document:       document.Version,
 			DocumentDigest: hexOf(document.Digest()),
@@ -439,4 +442,108 @@ func TestRefresh_RejectsLayerWithForgedSignature(t *testing.T) {
 			t.Errorf("forged: %t: the stored rules are %.300s, want the layer only if it is genuine", forges, stored)
 		}
 	}
+}
+
+func (v fakeVoter) head() chainHead {
+	document := v.federation.Document
+	return chainHead{Version: document.Version, Digest: hexOf(document.Digest()), RegionRules: v.layer}
+}
+
+// newEvidence returns a source that has only one file.
+func newEvidence(t *testing.T, name string, text []byte) chainDir {
+	t.Helper()
+	dir := t.TempDir()
+	check.NoError(t, os.WriteFile(filepath.Join(dir, name), text, homefile.FileMode))
+	return chainDir(dir)
+}
+
+func TestAdoptDocuments_RequiresOwnRegion(t *testing.T) {
+	onlyRegionA := certificate.NewClient(bootstrapRegion().federation.Document)
+	check.NoError(t, (&chain{region: "a"}).adoptDocuments(onlyRegionA))
+	check.ErrorIs(t, (&chain{region: "b"}).adoptDocuments(onlyRegionA), errUnproven)
+}
+
+func TestFollowRestored_RequiresReportedDigest(t *testing.T) {
+	const adoptionPath = "/v1/federation/adoptions/2"
+	backup := bootstrapRegion()
+	lost := backup.withAmendment("ada", onlyRule("lost"))
+	backup.millis = lost.millis
+	restored := backup.withRecovery("ada")
+
+	initial := check.Must(newChain(backup.trustRoot()))
+	known, err := initial.follow(t.Context(), lost.head(), newEvidence(t, adoptionFile(2), lost.responses[adoptionPath]))
+	check.NoError(t, err)
+
+	evidence := newEvidence(t, adoptionFile(2), restored.responses[adoptionPath])
+	if known.followRestored(t.Context(), restored.head(), evidence) == nil {
+		t.Error("the restored region's own head was rejected")
+	}
+	if known.followRestored(t.Context(), chainHead{Version: 2, Digest: "other"}, evidence) != nil {
+		t.Error("a head with another digest was accepted")
+	}
+}
+
+func TestSigningDocument_RejectsForgedPredecessor(t *testing.T) {
+	first := bootstrapRegion()
+	for signer, wantErr := range map[string]error{"ada": nil, "eve": errUnproven} {
+		t.Run(signer, func(t *testing.T) {
+			now := first.withLayer(signer, "old").withAmendment("ada", operatedBy("bob"))
+
+			// Only with ada as its operator is this the real first document.
+			claimed := bootstrapRegion(operatedBy(signer)).federation.Document.Canonical()
+			evidence := newEvidence(t, documentFile(first.head().Digest), claimed)
+
+			_, err := check.Must(newChain(now.trustRoot())).follow(t.Context(), now.head(), evidence)
+			check.ErrorIs(t, err, wantErr)
+		})
+	}
+}
+
+func TestSigningDocument_StopsAtDocumentOfLayer(t *testing.T) {
+	// The layer names version 2, which has replaced the operator ada with bob. The machine joins at version 3.
+	second := bootstrapRegion().withAmendment("ada", operatedBy("bob"))
+	for signer, want := range map[string]string{"bob": "first region/old", "ada": "first"} {
+		now := second.withLayer(signer, "old").withAmendment("bob", operatedBy("cy"))
+		home := newUnsignedHome(t)
+		home.shared.invitationRoot = now.trustRoot()
+
+		refresh(t, home, now)
+		check.Equal(t, namesOf(policyOf(t, home).Rules), want)
+	}
+}
+
+func TestVerifiedChain_RestartsAtNewTrustRoot(t *testing.T) {
+	home := newUnsignedHome(t)
+	join := func(region string, voter fakeVoter) *Policy {
+		home.shared.invitationRoot = &trustRoot{Region: region, Document: voter.federation.Document.Canonical()}
+		return check.Must(home.verifiedChain()).policy
+	}
+	other := bootstrapRegion(onlyRule("other"))
+
+	check.Equal(t, namesOf(join("a", bootstrapRegion()).Rules), "first")
+	check.Equal(t, namesOf(join("a", other).Rules), "other")
+	check.Equal(t, join("b", other).Region, "b")
+}
+
+func TestVerifiedPolicy_UsesReportedHashOnlyOfOwnRegion(t *testing.T) {
+	voter := bootstrapRegion()
+	home := newUnsignedHome(t)
+	home.shared.invitationRoot = voter.trustRoot()
+
+	own := check.Must(home.verifiedPolicy(&Policy{Region: "a", Hash: "reported"}))
+	check.Equal(t, own.Hash, "reported")
+
+	other := check.Must(home.verifiedPolicy(&Policy{Region: "b", Hash: "reported"}))
+	check.Equal(t, other.Hash, voter.federation.Document.Constitution.PolicyHash())
+}
+
+func TestRefresh_RejectsWrongPolicyHash(t *testing.T) {
+	voter := bootstrapRegion()
+	home := newUnsignedHome(t)
+	refresh(t, home, voter)
+
+	voter.policyHash = strings.Repeat("0", 64)
+	home.shared.regionClient = &http.Client{Transport: voter}
+	_, err := home.Refresh(t.Context())
+	wantError(t, err, "the hash does not match")
 }

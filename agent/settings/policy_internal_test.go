@@ -4,8 +4,10 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestMissingFrom_ReportsWeakenedRule(t *testing.T) {
@@ -55,4 +57,13 @@ func TestPolicy_FallsBackToDefaultsOnlyOnRequest(t *testing.T) {
 	if got, want := len(fallback.Rules), len(DefaultPolicy().Rules); got != want {
 		t.Errorf("the fallback has %d rules, want the %d built-in ones", got, want)
 	}
+}
+
+func TestPolicyCache_RejectsBuiltInRulesOfAnotherVersion(t *testing.T) {
+	builtIn := DefaultPolicy()
+	builtIn.Source = defaultConstitutionDigest()
+	check.Equal(t, new(policyCache).decode(homefile.Marshal(builtIn)) != nil, true)
+
+	builtIn.Source = "another version"
+	check.Equal(t, new(policyCache).decode(homefile.Marshal(builtIn)), nil)
 }

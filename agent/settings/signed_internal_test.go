@@ -5,10 +5,9 @@ import (
 	"io"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
-
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -57,4 +56,30 @@ func TestSign_KeepsEnforcingAfterError(t *testing.T) {
 	wantError(t, home.Withdraw(SettingMode), "failed to store the signed settings")
 	check.NoError(t, home.Reload())
 	check.Equal(t, home.Config.Mode, Enforce)
+}
+
+func TestSupersedes_RequiresSameKeyAndLaterState(t *testing.T) {
+	signed := func(key string, serial uint64, withdrawn ...string) *signedSettings {
+		return &signedSettings{Serial: serial, file: signedFile{Key: []byte(key), Withdrawn: withdrawn}}
+	}
+	old := signed("ada", 2, SettingMode)
+
+	for name, c := range map[string]struct {
+		next *signedSettings
+		want bool
+	}{
+		"later serial":       {signed("ada", 3), true},
+		"further withdrawal": {signed("ada", 2, SettingMode, SettingRecord), true},
+		"earlier serial":     {signed("ada", 1), false},
+		"another key":        {signed("eve", 3), false},
+		"undone withdrawal":  {signed("ada", 2, SettingOnPass, SettingRecord), false},
+	} {
+		t.Run(name, func(t *testing.T) { check.Equal(t, c.next.supersedes(old), c.want) })
+	}
+}
+
+func TestAccepts_RequiresSignedValue(t *testing.T) {
+	protected := Settings{signed: &signedSettings{Settings: settingValues{SettingReceiver: "ours"}}}
+	check.Equal(t, protected.Accepts(SettingReceiver, "ours"), true)
+	check.Equal(t, protected.Accepts(SettingReceiver, "theirs"), false)
 }

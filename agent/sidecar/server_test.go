@@ -478,3 +478,21 @@ func TestServe_DeniesMalformedOptionalFields(t *testing.T) {
 		})
 	}
 }
+
+func TestServe_DeniesBundleUntilCallIsAllowed(t *testing.T) {
+	const bundle = `{"id":1,"op":"bundle","session":"s","call":"c"}`
+	synctest.Test(t, func(t *testing.T) {
+		var out bytes.Buffer
+		slow := &fakeGovernor{delays: map[string]time.Duration{"begin sc": time.Second}}
+		send, wait := startServing(t.Context(), slow, &out)
+
+		send(beginLine("s", "c", "t", "{}"))
+		send(bundle)
+		wantContains(t, out.String(), "is not running")
+
+		<-time.After(2 * time.Second)
+		send(bundle)
+		wait()
+		wantContains(t, out.String(), `"decision":"bundle"`)
+	})
+}
