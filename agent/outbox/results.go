@@ -192,9 +192,8 @@ func (queue *sessionQueue) storeReceipt(item *roundItem, receipt *outcome.Receip
 
 // proofOf converts the receipt of a transition to the state to into the form that the local log stores.
 func (queue *sessionQueue) proofOf(to string, r *outcome.Receipt) store.Proof {
-	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.ledgerSession()}
-	p.Reason = r.Reason
-	p.Verdict = r.Verdict
+	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Verdict: r.Verdict, Reason: r.Reason}
+	p.Session = queue.ledgerSession()
 	p.Earlier = cmp.Or(r.Retries, r.Repeats)
 	if r.Ruling != nil {
 		p.Ruling = *r.Ruling
