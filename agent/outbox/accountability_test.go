@@ -3,21 +3,38 @@ package outbox
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestExcuseIfLate_RecordsDenialWithoutViolation(t *testing.T) {
+func TestDowngradeLateDenial_RecordsDenialWithoutViolation(t *testing.T) {
 	data := StepData{To: StateComputing, Tool: "Bash", Meta: wire.CallMeta{Verdict: wire.VerdictDenied, Rule: "mine"}}
 	for age, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
 		item := &store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Now().Add(-age)), Step: data.Step()}
-		for _, step := range []store.Step{excuseIfLate(item), standIn(item)} {
+		for _, step := range []store.Step{downgradeLateDenial(item), standInStep(item)} {
 			counts := step.To == StateComputing || bytes.Contains(step.Data, []byte(`"verdict":"denied"`))
-			if counts != want || !bytes.Contains(step.Data, []byte(`"rule":"mine"`)) {
-				t.Errorf("after %v, the step is %s; want its rule, and a violation: %v", age, step.Data, want)
+			if counts != want {
+				t.Errorf("after %v, the step %s counts as a violation: %t, want %t", age, step.Data, counts, want)
+			}
+			if !bytes.Contains(step.Data, []byte(`"rule":"mine"`)) {
+				t.Errorf("after %v, the step is %s, want it to name its rule", age, step.Data)
 			}
 		}
 	}
+}
+
+func TestBreakerOpen_EndsAtClosingTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOutbox(t)
+		check.NoError(t, homefile.WriteJSON(o.breakerPath("bot"), time.Now().Add(time.Minute), false))
+		check.Equal(t, o.BreakerOpen("bot"), true)
+
+		<-time.After(time.Minute)
+		check.Equal(t, o.BreakerOpen("bot"), false)
+	})
 }

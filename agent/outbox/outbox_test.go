@@ -29,10 +29,27 @@ func TestSubmitNow_DoesNotWaitForDrainLock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s := governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", governtest.DeniedCommand)); s.Decision() != "deny" || s.Output.Message != "" {
-		t.Errorf("while a service drains: %+v", s)
-	}
+	response := governtest.RunHook(t, h, governtest.BashBefore("s1", "t1", governtest.DeniedCommand))
+	check.Equal(t, response.Decision(), "deny")
+	check.Equal(t, response.Output.Message, "")
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestAdd_StartsNewSessionForAnotherAgent(t *testing.T) {
+	h := governtest.NewHome(t)
+	add := func(agent string) (session string) {
+		item := &store.Item{Agent: agent, Step: (&outbox.StepData{To: outbox.StateSuspended}).Step()}
+		check.NoError(t, h.Store.Update(t.Context(), func(tx *store.Tx) error {
+			return h.Outbox().Add(tx, tx.Turn("s"), item)
+		}))
+		return item.Session
+	}
+
+	first := add("ada.a")
+	check.Equal(t, add("ada.a"), first)
+	if got := add("ada.b"); got == first {
+		t.Errorf("another agent continues the session %s, want a new one", got)
 	}
 }

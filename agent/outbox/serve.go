@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	fileWakeup       = "wakeup"               // FIFO by which other processes tell the service of new items
-	hookDrainTimeout = 100 * time.Millisecond // time that a hook may spend on submitting
-	drainLockPoll    = 100 * time.Millisecond
-	refreshInterval  = time.Minute
-	pauseFault       = 10 * time.Second // after any other error
+	fileWakeup        = "wakeup"               // FIFO by which other processes tell the service of new items
+	hookSubmitTimeout = 100 * time.Millisecond // time that a hook may spend on submitting
+	drainLockPoll     = 100 * time.Millisecond
+	refreshInterval   = time.Minute
+	pauseAfterError   = 10 * time.Second // after any other error
 )
 
 // RulesRefreshed returns a channel that receives a value after [Outbox.Serve] has read the constitution. It is for one
 // receiver.
 func (o *Outbox) RulesRefreshed() <-chan struct{} { return o.refreshed }
 
-// Callbacks are what [Outbox.Serve] tells its service. None may be nil.
+// Callbacks are the functions by which [Outbox.Serve] notifies its service. None may be nil.
 type Callbacks struct {
 	Tidy   func()      // before each reading of the constitution, about once a minute
 	Report func(error) // with an error when something fails, and with nil when it works again
@@ -34,7 +34,7 @@ type Callbacks struct {
 // Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
 // submit nothing themselves. The error matches [durable.ErrBusy] if another process did so all the time.
 func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
-	return o.drain(ctx, drainLockPoll, false, func(sub *submitter) error {
+	return o.withSubmitter(ctx, drainLockPoll, false, func(sub *submitter) error {
 		stop, err := homefile.Listen(o.settings.Path(fileWakeup), o.wake)
 		if err != nil {
 			return err
@@ -49,8 +49,8 @@ func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
 	})
 }
 
-// drain calls use with a submitter, and holds the drain lock meanwhile. poll is that of [durable.Lock].
-func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
+// withSubmitter calls use with a new submitter while it holds the drain lock. poll is passed to [durable.Lock].
+func (o *Outbox) withSubmitter(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
 	lock, err := durable.Lock(ctx, o.settings.Path(LockDrain), poll)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 		if !time.Now().Before(nextRefresh) {
 			service.Tidy()
 			_ = sub.store.Scrub(ctx) // the next one tries again
-			nextRefresh, err = sub.refresh(ctx)
+			nextRefresh, err = sub.refreshRules(ctx)
 		}
 
 		if submitErr := sub.submitAll(ctx); submitErr != nil {
@@ -95,11 +95,12 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 		}
 		failed = err != nil
 
-		sub.awaitItems(ctx, min(time.Until(nextRefresh), pauseOf(err)), began.Add(lazyInterval))
+		sub.awaitItems(ctx, min(time.Until(nextRefresh), retryDelay(err)), began.Add(lazyInterval))
 	}
 }
 
-// awaitItems waits for new items, but at most for a pause. Items of [Outbox.SubmitSoon] wait until lazyUntil.
+// awaitItems blocks until there are new items, the pause has passed, or the context ends. Items of [Outbox.SubmitSoon]
+// do not end the wait before lazyUntil.
 func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil time.Time) {
 	paused := time.After(pause)
 	var due <-chan time.Time
@@ -118,8 +119,9 @@ func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil 
 	}
 }
 
-// refresh reads the constitution, and returns when to do so again.
-func (sub *submitter) refresh(ctx context.Context) (next time.Time, err error) {
+// refreshRules fetches the constitution, and returns when to do so again. It forces the next submission if the region
+// is back online or the constitution has changed.
+func (sub *submitter) refreshRules(ctx context.Context) (next time.Time, err error) {
 	policy, err := sub.settings.Refresh(ctx)
 	wait, backOnline := sub.pace.Refreshed(err)
 	if err == nil {
@@ -131,22 +133,22 @@ func (sub *submitter) refresh(ctx context.Context) (next time.Time, err error) {
 		return time.Now().Add(wait), nil
 	}
 
-	// A workstation is often offline, and then its tunnel answers with a problem. The copy stays active.
-	if _, answered := errors.AsType[*wire.Problem](err); answered && sub.policy != nil {
+	// A workstation is often offline, and then its tunnel responds with a problem. The stored rules stay active.
+	if _, isProblem := errors.AsType[*wire.Problem](err); isProblem && sub.policy != nil {
 		return time.Now().Add(wait), nil
 	}
 	return time.Now().Add(pauseUnreachable), err
 }
 
-// pauseOf returns how long to wait after an error. A new item ends the wait.
-func pauseOf(err error) time.Duration {
+// retryDelay returns how long the service waits after a submission that returned err. A new item ends the wait.
+func retryDelay(err error) time.Duration {
 	if err == nil {
 		return refreshInterval
 	}
 	if paused, ok := errors.AsType[*pausedError](err); ok {
 		return time.Until(paused.until)
 	}
-	return pauseFault
+	return pauseAfterError
 }
 
 // wakeService wakes a service in another process. Without a service it does nothing.
@@ -167,6 +169,8 @@ func (o *Outbox) SubmitSoon(ctx context.Context) error {
 	return nil
 }
 
+// submitWithin wakes the service, or submits items for at most limit if there is none. Remaining items are not an
+// error.
 func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	if o.Served.Load() {
 		periodic.Wake(o.wake)
@@ -179,7 +183,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	err := o.drain(ctx, 0, false, func(sub *submitter) error {
+	err := o.withSubmitter(ctx, 0, false, func(sub *submitter) error {
 		sub.itemsMax = hookItemsMax
 		err := sub.submitAll(ctx)
 		if err == nil && (sub.hadAttachments || o.settings.Config.Record == settings.RecordFull) {
@@ -189,7 +193,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	})
 
 	switch {
-	case errors.Is(err, durable.ErrBusy):
+	case errors.Is(err, durable.ErrBusy): // another process is submitting
 		o.wakeService()
 	case !errors.Is(err, ErrUndecided) && ctx.Err() == nil:
 		return err
@@ -203,9 +207,9 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 	o.wakeService()
 	for {
-		err = o.drain(ctx, 0, true, func(sub *submitter) error {
+		err = o.withSubmitter(ctx, 0, true, func(sub *submitter) error {
 			err := sub.submitAll(ctx)
-			submitted = sub.done
+			submitted = sub.submitted
 			_ = o.store.Scrub(ctx) // the next one tries again
 			return err
 		})

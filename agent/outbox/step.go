@@ -96,38 +96,39 @@ func ClosingStep(turn *store.Turn) store.Step {
 // notRunStep returns the step that ends the session of a [store.ItemInDoubt], if the region has accepted its call.
 func notRunStep(denial store.Step) store.Step {
 	original, _ := pci.Parse(denial.Data, pci.Limits{}) // without the line in the log, the result still counts
-	was := wire.ReadCallMeta(original)
+	originalMeta := wire.ReadCallMeta(original)
 
-	meta := wire.CallMeta{Log: was.Log, At: was.At, Result: store.ResultBlocked}
+	meta := wire.CallMeta{Log: originalMeta.Log, At: originalMeta.At, Result: store.ResultBlocked}
 	return (&StepData{To: StateTerminated, Meta: meta}).Step()
 }
 
-// ending is how a call ended. The next step of its session reports that.
-type ending struct {
+// callResult is the result of a call, which the next step of its session reports.
+type callResult struct {
 	Result string `json:"result"`           // done, failed, or "" if nobody has reported one
-	Flawed bool   `json:"flawed,omitempty"` // a model's answer was cut, or has a tool call with invalid arguments
+	Flawed bool   `json:"flawed,omitempty"` // a model response is truncated, or has invalid tool arguments
 }
 
-// observedFlawed is what the NTU of a session observes for a flawed answer.
+// observedFlawed is what the NTU of a session observes for a flawed model response.
 const observedFlawed = 0.5
 
-func endingIn(data pci.Value) ending {
+// parseCallResult returns the result in the data of a step. It is zero unless the call has completed or failed.
+func parseCallResult(data pci.Value) callResult {
 	meta := wire.ReadCallMeta(data)
 	switch meta.Result {
 	case store.ResultFailed:
-		return ending{Result: meta.Result}
+		return callResult{Result: meta.Result}
 	case store.ResultDone:
-		answered := meta.Inference != nil && meta.Inference.ModelResponse != nil
-		return ending{Result: meta.Result, Flawed: answered && (meta.Inference.Cut || meta.Inference.BadArguments)}
+		replied := meta.Inference != nil && meta.Inference.ModelResponse != nil
+		return callResult{Result: meta.Result, Flawed: replied && (meta.Inference.Cut || meta.Inference.BadArguments)}
 	default:
-		return ending{}
+		return callResult{}
 	}
 }
 
 // ResultNone is the result of a call that was not allowed to run.
 const ResultNone = "none"
 
-// ResultIn returns the result of a call by the meta of its step. It is "" if the step does not say.
+// ResultIn returns the result of a call according to its step's metadata, or "" if that has none.
 func ResultIn(meta *wire.CallMeta) string {
 	stopped := meta.Verdict == wire.VerdictDenied || meta.Verdict == wire.VerdictWithheld
 	if meta.Result == "" && stopped {

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -34,7 +36,8 @@ type fakeVoter struct {
 	layer      []byte
 	responses  map[string][]byte // by path
 	millis     int64
-	forges     bool // its next proofs have wrong signatures
+	forges     bool   // its next proofs have wrong signatures
+	policyHash string // reported instead of the real one, if set
 }
 
 func ruleText(name string) string {
@@ -123,7 +126,7 @@ func (v fakeVoter) RoundTrip(request *http.Request) (*http.Response, error) {
 	text, found := v.responses[request.URL.Path]
 	if document := v.federation.Document; request.URL.Path == "/v1/policy" {
 		text = homefile.Encode(client.Policy{
-			PolicyHash:     document.Constitution.PolicyHash(),
+			PolicyHash:     cmp.Or(v.policyHash, document.Constitution.PolicyHash()),
 			Region:         "a",
 			Document:       document.Version,
 			DocumentDigest: hexOf(document.Digest()),
@@ -134,28 +137,28 @@ func (v fakeVoter) RoundTrip(request *http.Request) (*http.Response, error) {
 		return nil, os.ErrDeadlineExceeded
 	}
 
-	answer := httptest.NewRecorder()
-	answer.Header().Set("Content-Type", wire.MediaJSON)
-	answer.Write(text)
-	return answer.Result(), nil
+	response := httptest.NewRecorder()
+	response.Header().Set("Content-Type", wire.MediaJSON)
+	response.Write(text)
+	return response.Result(), nil
 }
 
-func (v fakeVoter) origin() *origin {
-	return &origin{Region: "a", Document: v.federation.Document.Canonical()}
+func (v fakeVoter) trustRoot() *trustRoot {
+	return &trustRoot{Region: "a", Document: v.federation.Document.Canonical()}
 }
 
 // newJoinedHome returns a workstation whose approver has signed that it joins the voter's region.
 func newJoinedHome(t *testing.T, v fakeVoter) *Home {
 	t.Helper()
 	home := newSignedHome(t)
-	check.NoError(t, homefile.WriteJSON(home.Path(FileTeam), v.origin(), false), home.Reload())
+	check.NoError(t, homefile.WriteJSON(home.Path(FileTeam), v.trustRoot(), false), home.Reload())
 	check.NoError(t, home.Sign(fsmtest.Key("approver"), nil, SettingTeam))
 	return home
 }
 
 func refresh(t *testing.T, home *Home, from fakeVoter) *Policy {
 	t.Helper()
-	home.shared.region = &http.Client{Transport: from}
+	home.shared.regionClient = &http.Client{Transport: from}
 	reported, err := home.Refresh(t.Context())
 	check.NoError(t, err)
 	return reported
@@ -176,9 +179,12 @@ func wantRules(t *testing.T, home *Home, when, want string) {
 	check.NoError(t, err)
 
 	for name, process := range map[string]*Home{"running": home, "new": restarted} {
-		if policy := policyOf(t, process); namesOf(policy.Rules) != want || policy.Floor != nil {
-			t.Errorf("%s, a %s process has the rules %q (%s), want only %q",
-				when, name, namesOf(policy.Rules), policy.Unproven, want)
+		policy := policyOf(t, process)
+		if got := namesOf(policy.Rules); got != want {
+			t.Errorf("%s, a %s process has the rules %q (%s), want %q", when, name, got, policy.Unproven, want)
+		}
+		if policy.Floor != nil {
+			t.Errorf("%s, a %s process has a floor, want none", when, name)
 		}
 	}
 }
@@ -257,7 +263,7 @@ func TestChain_FollowsRestoredRegion(t *testing.T) {
 	wantRules(t, home, "after the restore", "first region/saved")
 
 	refresh(t, home, lost)
-	wantRules(t, home, "after a voter of the lost ledger has answered", "first region/saved")
+	wantRules(t, home, "after a voter of the lost ledger has responded", "first region/saved")
 }
 
 func TestChain_KeepsProgressOfInterruptedRefresh(t *testing.T) {
@@ -266,7 +272,7 @@ func TestChain_KeepsProgressOfInterruptedRefresh(t *testing.T) {
 	delete(now.responses, "/v1/federation/adoptions/3")
 
 	home := newJoinedHome(t, first)
-	home.shared.region = &http.Client{Transport: now}
+	home.shared.regionClient = &http.Client{Transport: now}
 	if err := home.AwaitRules(t.Context()); err == nil {
 		t.Error("the first refresh was cut off and returns nil, want an error")
 	}
@@ -280,11 +286,11 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 	home := newJoinedHome(t, first)
 	refresh(t, home, now)
 
-	forged := head{Version: 2, Digest: hexOf(now.federation.Document.Digest())}
+	forged := chainHead{Version: 2, Digest: hexOf(now.federation.Document.Digest())}
 	forged.RegionRules = now.withLayer("eve", "weak").layer
 	for path, content := range map[string]any{
 		home.Path(FilePolicy):                  Policy{Region: "a", Rules: []effect.Rule{{Name: "weak"}}},
-		home.Path(FileTeam):                    bootstrapRegion(operatedBy("eve")).origin(),
+		home.Path(FileTeam):                    bootstrapRegion(operatedBy("eve")).trustRoot(),
 		home.Glob(dirChains, "*", fileHead)[0]: forged,
 	} {
 		check.NoError(t, homefile.WriteJSON(path, content, false))
@@ -293,7 +299,7 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 		wantRules(t, home, "without "+filepath.Base(path), want)
 	}
 
-	check.NoError(t, os.RemoveAll(home.Path(dirChains)), os.RemoveAll(chainsOutside(home.Dir)))
+	check.NoError(t, os.RemoveAll(home.Path(dirChains)), os.RemoveAll(externalChainsDir(home.Dir)))
 	refresh(t, home, first)
 	wantRules(t, home, "after both copies were deleted and a voter lagged", want)
 }
@@ -302,20 +308,20 @@ func TestChain_IgnoresEditedFiles(t *testing.T) {
 func FuzzChain(f *testing.F) {
 	first := bootstrapRegion()
 	now := first.withAmendment("ada", onlyRule("second")).withLayer("ada", "own")
-	begun, err := newChain(first.origin())
+	begun, err := newChain(first.trustRoot())
 	check.NoError(f, err)
 
-	signed := head{Version: 2, Digest: hexOf(now.federation.Document.Digest()), RegionRules: now.layer}
+	signed := chainHead{Version: 2, Digest: hexOf(now.federation.Document.Digest()), RegionRules: now.layer}
 	f.Add([]byte(homefile.Marshal(signed)), now.responses["/v1/federation/adoptions/2"])
 	f.Fuzz(func(t *testing.T, headText, adoption []byte) {
-		var claimed head
+		var claimed chainHead
 		if json.Unmarshal(headText, &claimed) != nil {
 			return
 		}
-		folder := t.TempDir()
-		check.NoError(t, os.WriteFile(filepath.Join(folder, adoptionFile(2)), adoption, homefile.FileMode))
+		dir := t.TempDir()
+		check.NoError(t, os.WriteFile(filepath.Join(dir, adoptionFile(2)), adoption, homefile.FileMode))
 
-		next, _ := begun.follow(t.Context(), claimed, chainFolder(folder))
+		next, _ := begun.follow(t.Context(), claimed, chainDir(dir))
 		for _, rule := range next.policy.Rules {
 			if !slices.Contains([]string{"first", "second", "region/own"}, rule.Name) {
 				t.Fatalf("the rule %s is active, want only signed ones", rule.Name)
@@ -347,16 +353,19 @@ func TestChain_RecoveryKeyCannotRemoveTrustedRegion(t *testing.T) {
 
 func TestChain_RejectsForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
-		begun, err := newChain(&origin{Region: "a", Document: c.Trusted.Canonical()})
+		begun, err := newChain(&trustRoot{Region: "a", Document: c.Trusted.Canonical()})
 		check.NoError(t, err)
-		got, err := begun.follow(t.Context(), head{Version: c.Last.Version, Digest: hexOf(c.Last.Digest())}, c)
+		got, err := begun.follow(t.Context(), chainHead{Version: c.Last.Version, Digest: hexOf(c.Last.Digest())}, c)
 
 		want, wantErr := c.Last, error(nil)
 		if c.Fails == histories.Document {
 			want, wantErr = c.Trusted, errUnproven
 		}
-		if !errors.Is(err, wantErr) || got.last().Digest() != want.Digest() {
-			t.Errorf("%s: got version %d (%v), want version %d (%v)", c.Name, got.last().Version, err, want.Version, wantErr)
+		if !errors.Is(err, wantErr) {
+			t.Errorf("%s: got the error %v, want %v", c.Name, err, wantErr)
+		}
+		if got.last().Digest() != want.Digest() {
+			t.Errorf("%s: got another document (version %d), want version %d", c.Name, got.last().Version, want.Version)
 		}
 	}
 }
@@ -368,7 +377,7 @@ func TestChain_RejectsLayerWithForgedSignature(t *testing.T) {
 	forged.layer = fsmtest.ForgeProof(check.Must(pci.Decode(forged.layer))).Canonical()
 
 	home := newJoinedHome(t, first)
-	home.shared.region = &http.Client{Transport: forged}
+	home.shared.regionClient = &http.Client{Transport: forged}
 	_, _ = home.Refresh(t.Context()) // only the active rules count
 	wantRules(t, home, "after rules with a forged signature", "first")
 }
@@ -381,7 +390,7 @@ func TestChain_RejectsStoredLayerWithForgedSignature(t *testing.T) {
 		refresh(t, home, region)
 
 		region.forges = forges
-		stored := head{Version: 1, Digest: hexOf(region.federation.Document.Digest()), RegionRules: region.withLayer("ada", "own").layer}
+		stored := chainHead{Version: 1, Digest: hexOf(region.federation.Document.Digest()), RegionRules: region.withLayer("ada", "own").layer}
 		check.NoError(t, homefile.WriteJSON(home.Glob(dirChains, "*", fileHead)[0], stored, false))
 		if got := namesOf(policyOf(t, check.Must(Open(home.Dir))).Rules); got != want {
 			t.Errorf("forged: %t: a new process has the rules %q, want %q", forges, got, want)
@@ -422,12 +431,119 @@ func TestRefresh_RejectsLayerWithForgedSignature(t *testing.T) {
 		region := bootstrapRegion()
 		region.forges = forges
 		home := check.Must(Open(t.TempDir()))
-		home.shared.region = &http.Client{Transport: region.withLayer("ada", "own")}
+		home.shared.regionClient = &http.Client{Transport: region.withLayer("ada", "own")}
 
 		_, err := home.Refresh(t.Context())
 		stored, _ := os.ReadFile(home.Path(FilePolicy))
-		if (err != nil) != forges || bytes.Contains(stored, []byte("region/own")) == forges {
-			t.Errorf("forged: %t: got %v, and the stored rules %.300s", forges, err, stored)
+		if (err != nil) != forges {
+			t.Errorf("forged: %t: got the error %v, want one only for a forgery", forges, err)
+		}
+		if bytes.Contains(stored, []byte("region/own")) == forges {
+			t.Errorf("forged: %t: the stored rules are %.300s, want the layer only if it is genuine", forges, stored)
 		}
 	}
+}
+
+func (v fakeVoter) head() chainHead {
+	document := v.federation.Document
+	return chainHead{Version: document.Version, Digest: hexOf(document.Digest()), RegionRules: v.layer}
+}
+
+// newEvidence returns a source that has only one file.
+func newEvidence(t *testing.T, name string, text []byte) chainDir {
+	t.Helper()
+	dir := t.TempDir()
+	check.NoError(t, os.WriteFile(filepath.Join(dir, name), text, homefile.FileMode))
+	return chainDir(dir)
+}
+
+func TestAdoptDocuments_RequiresOwnRegion(t *testing.T) {
+	onlyRegionA := certificate.NewClient(bootstrapRegion().federation.Document)
+	check.NoError(t, (&chain{region: "a"}).adoptDocuments(onlyRegionA))
+	check.ErrorIs(t, (&chain{region: "b"}).adoptDocuments(onlyRegionA), errUnproven)
+}
+
+func TestFollowRestored_RequiresReportedDigest(t *testing.T) {
+	const adoptionPath = "/v1/federation/adoptions/2"
+	backup := bootstrapRegion()
+	lost := backup.withAmendment("ada", onlyRule("lost"))
+	backup.millis = lost.millis
+	restored := backup.withRecovery("ada")
+
+	initial := check.Must(newChain(backup.trustRoot()))
+	known, err := initial.follow(t.Context(), lost.head(), newEvidence(t, adoptionFile(2), lost.responses[adoptionPath]))
+	check.NoError(t, err)
+
+	evidence := newEvidence(t, adoptionFile(2), restored.responses[adoptionPath])
+	if known.followRestored(t.Context(), restored.head(), evidence) == nil {
+		t.Error("the restored region's own head was rejected")
+	}
+	if known.followRestored(t.Context(), chainHead{Version: 2, Digest: "other"}, evidence) != nil {
+		t.Error("a head with another digest was accepted")
+	}
+}
+
+func TestSigningDocument_RejectsForgedPredecessor(t *testing.T) {
+	first := bootstrapRegion()
+	for signer, wantErr := range map[string]error{"ada": nil, "eve": errUnproven} {
+		t.Run(signer, func(t *testing.T) {
+			now := first.withLayer(signer, "old").withAmendment("ada", operatedBy("bob"))
+
+			// Only with ada as its operator is this the real first document.
+			claimed := bootstrapRegion(operatedBy(signer)).federation.Document.Canonical()
+			evidence := newEvidence(t, documentFile(first.head().Digest), claimed)
+
+			_, err := check.Must(newChain(now.trustRoot())).follow(t.Context(), now.head(), evidence)
+			check.ErrorIs(t, err, wantErr)
+		})
+	}
+}
+
+func TestSigningDocument_StopsAtDocumentOfLayer(t *testing.T) {
+	// The layer names version 2, which has replaced the operator ada with bob. The machine joins at version 3.
+	second := bootstrapRegion().withAmendment("ada", operatedBy("bob"))
+	for signer, want := range map[string]string{"bob": "first region/old", "ada": "first"} {
+		now := second.withLayer(signer, "old").withAmendment("bob", operatedBy("cy"))
+		home := newUnsignedHome(t)
+		home.shared.invitationRoot = now.trustRoot()
+
+		refresh(t, home, now)
+		check.Equal(t, namesOf(policyOf(t, home).Rules), want)
+	}
+}
+
+func TestVerifiedChain_RestartsAtNewTrustRoot(t *testing.T) {
+	home := newUnsignedHome(t)
+	join := func(region string, voter fakeVoter) *Policy {
+		home.shared.invitationRoot = &trustRoot{Region: region, Document: voter.federation.Document.Canonical()}
+		return check.Must(home.verifiedChain()).policy
+	}
+	other := bootstrapRegion(onlyRule("other"))
+
+	check.Equal(t, namesOf(join("a", bootstrapRegion()).Rules), "first")
+	check.Equal(t, namesOf(join("a", other).Rules), "other")
+	check.Equal(t, join("b", other).Region, "b")
+}
+
+func TestVerifiedPolicy_UsesReportedHashOnlyOfOwnRegion(t *testing.T) {
+	voter := bootstrapRegion()
+	home := newUnsignedHome(t)
+	home.shared.invitationRoot = voter.trustRoot()
+
+	own := check.Must(home.verifiedPolicy(&Policy{Region: "a", Hash: "reported"}))
+	check.Equal(t, own.Hash, "reported")
+
+	other := check.Must(home.verifiedPolicy(&Policy{Region: "b", Hash: "reported"}))
+	check.Equal(t, other.Hash, voter.federation.Document.Constitution.PolicyHash())
+}
+
+func TestRefresh_RejectsWrongPolicyHash(t *testing.T) {
+	voter := bootstrapRegion()
+	home := newUnsignedHome(t)
+	refresh(t, home, voter)
+
+	voter.policyHash = strings.Repeat("0", 64)
+	home.shared.regionClient = &http.Client{Transport: voter}
+	_, err := home.Refresh(t.Context())
+	wantError(t, err, "the hash does not match")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// Files and folders in a home.
+// Files and directories in a home.
 const (
 	FileConfig   = "hook.json"
 	FileSecret   = "salt.key"
@@ -55,7 +55,7 @@ func Open(dir string) (*Home, error) {
 }
 
 func openHome(dir string) (*Home, error) {
-	loaded, err := load(dir, &shared{settle: homefile.SettleTime})
+	loaded, err := load(dir, &sharedState{settleTime: homefile.SettleTime})
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (h *Home) Configure(change func(*Config)) error {
 		return fmt.Errorf("failed to update the configuration: %w", err)
 	}
 
-	if err := homefile.WriteDurably(h.Path(FileConfig), config.text()); err != nil {
+	if err := homefile.WriteDurably(h.Path(FileConfig), config.encode()); err != nil {
 		return err
 	}
 	if err := h.Reload(); err != nil {
@@ -91,7 +91,7 @@ func (h *Home) Configure(change func(*Config)) error {
 	return h.Withdraw()
 }
 
-// Repair creates what a home lacks. It renames files that are empty or cut off, and returns a sentence about each loss.
+// Repair creates what a home lacks. It renames empty or truncated files, and returns a message about each loss.
 func Repair(dir string) (losses []string, err error) {
 	home := &Settings{Dir: dir}
 	if homefile.Missing(home.Path(FileSecret)) && !homefile.Missing(home.Path(FileStore)) {
@@ -101,8 +101,8 @@ func Repair(dir string) (losses []string, err error) {
 
 	for _, path := range append(home.Glob(DirKeys, "*.key"), home.Path(FileConfig), home.Path(FileSecret)) {
 		text, err := homefile.ReadOwn(path)
-		if err != nil || !cutOff(path, text) {
-			continue // Open reports other faults
+		if err != nil || !isTruncated(path, text) {
+			continue // Open reports other errors
 		}
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return losses, fmt.Errorf("failed to move a corrupt file aside: %w", err)
@@ -111,11 +111,11 @@ func Repair(dir string) (losses []string, err error) {
 			"restore it.", path))
 	}
 
-	return losses, makeHome(dir)
+	return losses, createHome(dir)
 }
 
-// cutOff reports whether the text of a configuration, a secret or a key ends too early.
-func cutOff(path string, data []byte) bool {
+// isTruncated reports whether a configuration or a secret ends prematurely, or a key cannot be loaded.
+func isTruncated(path string, data []byte) bool {
 	switch filepath.Base(path) {
 	case FileConfig:
 		_, err := parseConfig(data)
@@ -127,8 +127,8 @@ func cutOff(path string, data []byte) bool {
 	return err != nil
 }
 
-// makeHome creates a home. Several processes may do this at the same time, because each file is created atomically.
-func makeHome(dir string) error {
+// createHome creates a home. Several processes may do this at the same time, because each file is created atomically.
+func createHome(dir string) error {
 	if err := durable.MkdirAll(filepath.Join(dir, DirKeys), homefile.DirMode); err != nil {
 		return fmt.Errorf("failed to create the bizra home directory: %w", err)
 	}
@@ -137,5 +137,5 @@ func makeHome(dir string) error {
 	}
 
 	// The configuration comes last, so that a home which has one is complete.
-	return homefile.WriteOnce(filepath.Join(dir, FileConfig), Config{}.withDefaults().text())
+	return homefile.WriteOnce(filepath.Join(dir, FileConfig), Config{}.withDefaults().encode())
 }

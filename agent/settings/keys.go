@@ -34,7 +34,7 @@ func (s *Settings) AgentID(agent string) string {
 	return s.AgentPrefix() + AgentName(agent)
 }
 
-// AgentPrefix returns what the ids of this home's agents begin with.
+// AgentPrefix returns the prefix of the IDs of this home's agents.
 func (s *Settings) AgentPrefix() string {
 	if s.IsStandalone() {
 		return s.Config.Name
@@ -47,7 +47,7 @@ func (s *Settings) KeyPath(agentID string) string { return s.Path(DirKeys, agent
 
 // Keys returns the keys of this machine's agents that can be read.
 func (s *Settings) Keys() (keys []pci.Signer) {
-	files, _ := os.ReadDir(s.Path(DirKeys)) // there is no folder before the first key
+	files, _ := os.ReadDir(s.Path(DirKeys)) // there is no directory before the first key
 	for _, f := range files {
 		if key, err := pci.LoadKey(s.Path(DirKeys, f.Name())); err == nil {
 			keys = append(keys, key)
@@ -84,7 +84,7 @@ func (s *Settings) AddAgent(agent string) error {
 			"not after a run or a user", s.Path(DirKeys), n)
 	}
 
-	_, err := makeKey(path)
+	_, err := createKey(path)
 	return err
 }
 
@@ -92,13 +92,13 @@ func (s *Settings) AddAgent(agent string) error {
 func LoadOrMakeKey(path string) (*pci.PrivateKey, error) {
 	key, err := pci.LoadKey(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return makeKey(path)
+		return createKey(path)
 	}
 	return key, err
 }
 
-// makeKey creates a key file, unless another process was faster, and returns the key in the file.
-func makeKey(path string) (*pci.PrivateKey, error) {
+// createKey creates a key file, unless another process was faster, and returns the key in the file.
+func createKey(path string) (*pci.PrivateKey, error) {
 	key, err := pci.GenerateKey()
 	if err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func makeKey(path string) (*pci.PrivateKey, error) {
 	return pci.LoadKey(path)
 }
 
-// AgentIDOnMachine returns the agent_id of an agent after its machine got a name.
+// AgentIDOnMachine returns the ID that an agent has after its machine is renamed to name.
 func AgentIDOnMachine(agentID, name string) string {
 	_, agent, hasPrefix := strings.Cut(agentID, ".")
 	if !hasPrefix { // it is the only agent of a container
@@ -118,22 +118,23 @@ func AgentIDOnMachine(agentID, name string) string {
 	return name + "." + agent
 }
 
-// ChangeKeys stores the keys of one region and restores those of another.
+// ChangeKeys sets the agents' keys for the region from aside, and activates those that were set aside for the region
+// to, if any.
 func (s *Settings) ChangeKeys(from, to string) error {
-	now := s.Path(DirKeys)
+	activeDir := s.Path(DirKeys)
 	for _, name := range []string{from, to} {
 		if name == "" || strings.ContainsAny(name, "/\x00") {
 			return fmt.Errorf("invalid region name %q", name)
 		}
 	}
 
-	if err := os.Rename(now, now+"-"+from); err != nil {
+	if err := os.Rename(activeDir, activeDir+"-"+from); err != nil {
 		return err
 	}
 
-	err := os.Rename(now+"-"+to, now)
+	err := os.Rename(activeDir+"-"+to, activeDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = os.Mkdir(now, homefile.DirMode)
+		err = os.Mkdir(activeDir, homefile.DirMode)
 	}
 	return errors.Join(err, durable.SyncDirs(s.Dir))
 }

@@ -13,8 +13,8 @@ import (
 // A local home is one that a program has made for itself, before `bizra up`. It is an ordinary home whose region has
 // not started yet: the built-in rules decide, and the records wait in the outbox.
 
-// MakeLocal makes a folder a local home, unless it is a home already. dir must be absolute. Several processes may call
-// it at the same time.
+// MakeLocal makes dir a local home, unless it is a home already. dir must be absolute. Several processes may call it
+// at the same time.
 func MakeLocal(dir string) error {
 	if err := durable.MkdirAll(dir, homefile.DirMode); err != nil {
 		return err
@@ -25,7 +25,7 @@ func MakeLocal(dir string) error {
 	if err := config.Validate(); err != nil {
 		return err
 	}
-	return homefile.WriteOnce(filepath.Join(dir, FileConfig), config.text())
+	return homefile.WriteOnce(filepath.Join(dir, FileConfig), config.encode())
 }
 
 // IsLocal reports whether the home is local. An agent cannot make another home local by editing its configuration.
@@ -39,7 +39,7 @@ func (s *Settings) IsLocal() bool {
 }
 
 // CheckNeverSetUp returns an error if a home has ever had a service, a region or an approver, as far as files show.
-// The folder need not exist.
+// The directory need not exist.
 func CheckNeverSetUp(dir string) error {
 	traces := signedPaths(dir)
 	for _, name := range []string{FileServiceLock, FileApprover, FileTeam, FilePolicy, dirRegion} {
@@ -56,12 +56,12 @@ func CheckNeverSetUp(dir string) error {
 
 // CheckNoOtherHome returns an error if this user has signed the settings of any home, wherever it is.
 func CheckNoOtherHome() error {
-	folder := signedCopies()
-	files, _ := os.ReadDir(folder) // it is missing before the first signature
+	dir := externalStateDir()
+	files, _ := os.ReadDir(dir) // it is missing before the first signature
 	for _, file := range files {
 		if filepath.Ext(file.Name()) == ".json" {
 			return fmt.Errorf("%s indicates that bizra was set up in another directory",
-				filepath.Join(folder, file.Name()))
+				filepath.Join(dir, file.Name()))
 		}
 	}
 	return nil

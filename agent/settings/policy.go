@@ -24,7 +24,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// Policy has all that decides about calls of tools and models. It must not be changed.
+// Policy holds everything that decides tool calls and model calls. It must not be changed.
 type Policy struct {
 	Region   string `json:"region,omitempty"` // region of the constitution; "" for the built-in one
 	Hash     string `json:"policy_hash"`
@@ -54,9 +54,9 @@ type Policy struct {
 	// that has joined a team has none, because it verifies its operators' signatures.
 	Floor *Policy `json:"-"`
 
-	lost, ownRulesLost []string // what the files lack of Floor, and of the person's signed rules
-	reported           *Policy  // with a Floor: the region's own, which the approver may sign
-	parsed             *layerCache
+	missingRules, missingOwnRules []string // signed rules that the files have removed or changed
+	reported                      *Policy  // with a Floor: the region's own, which the approver may sign
+	parsed                        *layerCache
 }
 
 // PolicyOf returns the policy of a constitution, with the layer of a region if one is given.
@@ -96,7 +96,7 @@ func regionPolicy(region, document string, shared *constitution.Constitution, ow
 	return policy
 }
 
-// WebForms selects the team that the default rules exempt from questions about outside targets.
+// WebForms selects the team that the default rules exempt from approvals for outside targets.
 const WebForms = effect.TeamPrefix + "web-forms"
 
 // DependsOnAgent reports whether a rule depends on who makes a call, other than by exempting [WebForms] from a rule
@@ -137,7 +137,8 @@ func (s *Settings) Policy() (*Policy, error) {
 	return policy, nil
 }
 
-// verifiedPolicy returns the rules of a machine that has joined a team.
+// verifiedPolicy returns the policy of a machine that has joined a team. If the chain cannot be loaded, it returns the
+// error together with the reported policy and its floor.
 func (s *Settings) verifiedPolicy(reported *Policy) (*Policy, error) {
 	verified, err := s.verifiedChain()
 	if err != nil {
@@ -154,15 +155,16 @@ func (s *Settings) verifiedPolicy(reported *Policy) (*Policy, error) {
 	return &policy, nil
 }
 
-// withFloor returns a copy of a policy, with what it lacks of the signed one.
+// withFloor returns a copy of the reported policy. If that may be weaker than the signed policy, the copy has the
+// signed one as its Floor, and the stricter of their thresholds.
 func (s *Settings) withFloor(reported *Policy) *Policy {
 	policy := *reported
 	if s.signed == nil {
 		return &policy
 	}
 
-	policy.lost = reported.lacks(s.signed.Rules)
-	if len(policy.lost) > 0 {
+	policy.missingRules = reported.missingFrom(s.signed.Rules)
+	if len(policy.missingRules) > 0 {
 		policy.Floor = s.signed.Rules
 		policy.reported = reported
 
@@ -176,10 +178,10 @@ func (s *Settings) withFloor(reported *Policy) *Policy {
 	return &policy
 }
 
-// lacks names the parts of another policy that p does not have in the same form. If there are none, p is at least as
-// strict.
-func (p *Policy) lacks(other *Policy) []string {
-	names := lostFrom(
+// missingFrom names the parts of other that p lacks or has in a different or weaker form. If there are none, p is at
+// least as strict as other.
+func (p *Policy) missingFrom(other *Policy) []string {
+	names := removedOrChanged(
 		&constitution.Layer{Labels: other.Labels, Rules: other.Rules},
 		&constitution.Layer{Labels: p.Labels, Rules: p.Rules},
 	)
@@ -189,8 +191,9 @@ func (p *Policy) lacks(other *Policy) []string {
 	return append(names, Loosened(other, p)...)
 }
 
-// lostFrom returns the names of the rules of was that next removes or changes, and "labels" if it removes a pattern.
-func lostFrom(was, next *constitution.Layer) (names []string) {
+// removedOrChanged returns the names of the rules of was that next removes or changes, and "labels" if it removes a
+// pattern.
+func removedOrChanged(was, next *constitution.Layer) (names []string) {
 	byName := make(map[string]*effect.Rule, len(next.Rules))
 	for i := range next.Rules {
 		byName[next.Rules[i].Name] = &next.Rules[i]
@@ -218,9 +221,9 @@ func sameDeclaration(a, b effect.Declaration) bool {
 // SameRule reports whether two rules differ at most in their messages.
 func SameRule(a, b *effect.Rule) bool {
 	sameCalls := SameMatch(a.Match, b.Match) && a.When == b.When && a.Above == b.Above
-	sameAnswer := a.Decision == b.Decision && a.Trial == b.Trial
+	sameDecision := a.Decision == b.Decision && a.Trial == b.Trial
 	sameApproval := a.By == b.By && a.WithinMillis == b.WithinMillis
-	return a.Name == b.Name && sameCalls && sameAnswer && sameApproval
+	return a.Name == b.Name && sameCalls && sameDecision && sameApproval
 }
 
 // SameMatch reports whether two matches select the same calls, in any order.
@@ -253,7 +256,7 @@ func (s *Settings) storedPolicy() (*Policy, error) {
 	}
 
 	builtIn := DefaultPolicy()
-	builtIn.Source = sourceOfDefault()
+	builtIn.Source = defaultConstitutionDigest()
 	_ = homefile.WriteJSON(s.Path(FileBuiltIn), builtIn, false) // the copy only saves time
 	return builtIn, nil
 }
@@ -280,7 +283,7 @@ func (c *policyCache) decode(data []byte) *Policy {
 	if json.Unmarshal(data, &policy) != nil {
 		return nil
 	}
-	if isBuiltIn := policy.Region == ""; isBuiltIn && policy.Source != sourceOfDefault() {
+	if isBuiltIn := policy.Region == ""; isBuiltIn && policy.Source != defaultConstitutionDigest() {
 		return nil
 	}
 
@@ -301,7 +304,7 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 		reported = DefaultPolicy()
 	}
 
-	if s.origin() == nil {
+	if s.trustRoot() == nil {
 		policy = s.withFloor(reported)
 	} else {
 		policy, err = s.verifiedPolicy(reported)
@@ -314,16 +317,16 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 	return policy, errors.Join(readErr, err)
 }
 
-// sourceOfDefault returns a digest of the built-in constitution. It changes if another version of the program has
-// another one.
-func sourceOfDefault() string {
+// defaultConstitutionDigest returns a digest of the built-in constitution, which detects a copy that another version of
+// the program has cached.
+func defaultConstitutionDigest() string {
 	sum := sha256.Sum256(constitution.DefaultText())
 	return hex.EncodeToString(sum[:8])
 }
 
-// Refresh reads the rules from the region, saves them for other processes, and returns them as the region reported
-// them. In a team, rules without their operators' signatures are no error, but do not come into force; see
-// [Policy.Unproven]. It also renews [FilePassages].
+// Refresh fetches the rules from the region, saves them for other processes, and returns them as the region reported
+// them. In a team, rules that lack their operators' signatures are not an error, but do not become active; see
+// [Policy.Unproven]. It also updates [FilePassages].
 func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 	region := s.Connect(RefreshConfig())
 	defer region.Close()
@@ -342,7 +345,7 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 	}
 
 	policy := regionPolicy(got.Region, got.DocumentDigest, shared, own)
-	if s.origin() != nil {
+	if s.trustRoot() != nil {
 		if err := s.followRegion(ctx, got, region); errors.Is(err, errUnproven) {
 			policy.Unproven = err.Error()
 		} else if err != nil {

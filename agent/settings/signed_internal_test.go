@@ -5,10 +5,9 @@ import (
 	"io"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
-
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -22,7 +21,7 @@ func TestSignature_OfAnotherKeyIsRejected(t *testing.T) {
 		t.Errorf("signing with another key: %v, want %v", err, ErrOtherApprover)
 	}
 
-	data := homefile.Marshal(signedSettings{Serial: 99, Settings: home.found, Rules: DefaultPolicy()})
+	data := homefile.Marshal(signedSettings{Serial: 99, Settings: home.fileValues, Rules: DefaultPolicy()})
 	signature, err := other.Sign(append([]byte(signedDomain), data...))
 	check.NoError(t, err)
 	public := other.Public()
@@ -55,7 +54,32 @@ func TestSign_KeepsEnforcingAfterError(t *testing.T) {
 	blockPath(t, signedPaths(home.Dir)[0])
 	wantError(t, home.Sign(key, nil, SettingMode), "failed to store the signed settings")
 	wantError(t, home.Withdraw(SettingMode), "failed to store the signed settings")
-	if err := home.Reload(); err != nil || home.Config.Mode != Enforce {
-		t.Errorf("the mode is %s (%v), want %s", home.Config.Mode, err, Enforce)
+	check.NoError(t, home.Reload())
+	check.Equal(t, home.Config.Mode, Enforce)
+}
+
+func TestSupersedes_RequiresSameKeyAndLaterState(t *testing.T) {
+	signed := func(key string, serial uint64, withdrawn ...string) *signedSettings {
+		return &signedSettings{Serial: serial, file: signedFile{Key: []byte(key), Withdrawn: withdrawn}}
 	}
+	old := signed("ada", 2, SettingMode)
+
+	for name, c := range map[string]struct {
+		next *signedSettings
+		want bool
+	}{
+		"later serial":       {signed("ada", 3), true},
+		"further withdrawal": {signed("ada", 2, SettingMode, SettingRecord), true},
+		"earlier serial":     {signed("ada", 1), false},
+		"another key":        {signed("eve", 3), false},
+		"undone withdrawal":  {signed("ada", 2, SettingOnPass, SettingRecord), false},
+	} {
+		t.Run(name, func(t *testing.T) { check.Equal(t, c.next.supersedes(old), c.want) })
+	}
+}
+
+func TestAccepts_RequiresSignedValue(t *testing.T) {
+	protected := Settings{signed: &signedSettings{Settings: settingValues{SettingReceiver: "ours"}}}
+	check.Equal(t, protected.Accepts(SettingReceiver, "ours"), true)
+	check.Equal(t, protected.Accepts(SettingReceiver, "theirs"), false)
 }

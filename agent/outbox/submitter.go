@@ -18,7 +18,7 @@ import (
 )
 
 // The submitter works in rounds. A round reads the oldest items, signs their steps ahead, syncs the envelopes to the
-// store, sends those of all sessions in one request, and writes what became of them. Only one round runs at a time,
+// store, sends those of all sessions in one request, and stores the results. Only one round runs at a time,
 // so a session has one request in flight. If a process is killed, the next one finds the envelopes and sends them
 // again.
 
@@ -28,7 +28,7 @@ const (
 	pauseRefused     = 30 * time.Second
 	// PauseMax is the longest pause. A longer one comes from a wrong clock and is ignored.
 	PauseMax = 10 * time.Minute
-	triesMax = 5 // rounds in a row whose steps must be signed again, before a pause
+	triesMax = 5 // consecutive rounds whose steps must be re-signed, before a pause
 )
 
 const (
@@ -43,40 +43,41 @@ var errRejected = errors.New("no region would accept this record")
 // ErrReplaced indicates a round whose results cannot be stored. The next one works with the new store.
 var ErrReplaced = errors.New("the store was deleted or replaced while its records were being submitted")
 
-// ErrUndecided indicates that items must wait: those of one agent, or all if no node answers.
+// ErrUndecided indicates that items must wait: those of one agent, or all if no node responds.
 var ErrUndecided = errors.New("submission deferred")
 
 // pausedError says why items wait, and until when. It matches [ErrUndecided].
 type pausedError struct {
 	until time.Time
-	why   error
+	cause error
 
 	denies, final bool // as in [store.Pause]
 }
 
-func (e *pausedError) Error() string   { return ErrUndecided.Error() + ": " + e.why.Error() }
-func (e *pausedError) Unwrap() []error { return []error{ErrUndecided, e.why} }
+func (e *pausedError) Error() string   { return ErrUndecided.Error() + ": " + e.cause.Error() }
+func (e *pausedError) Unwrap() []error { return []error{ErrUndecided, e.cause} }
 
 // submitter submits items. To submit those in the outbox, it must hold the drain lock.
 type submitter struct {
 	*Outbox
-	interval       time.Duration // least time between the beginnings of two rounds
+	interval       time.Duration // minimum time between the starts of two rounds
 	region         *client.Client
 	pace           Pace
 	policy         *settings.Policy // last known policy; nil: ask the region
 	force          bool             // ignore the pauses of earlier attempts
 	itemsMax       int              // in a round
-	done           int              // number of items submitted
+	submitted      int              // number of items submitted
 	hadAttachments bool             // one of them had an attachment
 
-	origin string                   // of the store that the queues belong to; "" if their items are in none
-	queues map[string]*sessionQueue // sessions with waiting items
-	paused map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
+	storeID string                   // identifies the store of the queues' items; "" if they are unstored
+	queues  map[string]*sessionQueue // sessions with waiting items
+	paused  map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
 
 	recorded   map[string]bool // by agent: this round has finished one of its items
 	registered map[string]bool // by agent: it needs no registration by this machine
 }
 
+// newSubmitter returns a submitter, whose region client the caller must close. With force, it ignores stored pauses.
 func (o *Outbox) newSubmitter(force bool) *submitter {
 	sub := &submitter{
 		Outbox:     o,
@@ -102,12 +103,12 @@ func (sub *submitter) submitAll(ctx context.Context) error {
 		earliestNext := time.Now().Add(sub.interval)
 
 		var next batch
-		err := sub.store.View(func(tx *store.Tx) { next = sub.gather(tx) })
+		err := sub.store.View(func(tx *store.Tx) { next = sub.nextBatch(tx) })
 		if err == nil && len(next.queues) == 0 {
-			return next.held
+			return next.earliestPause
 		}
 		if err == nil {
-			err = sub.round(ctx, next)
+			err = sub.runRound(ctx, next)
 		}
 		if err != nil {
 			clear(sub.queues) // they may be ahead of the store
@@ -122,12 +123,13 @@ func (sub *submitter) submitAll(ctx context.Context) error {
 
 // batch is the work of one round.
 type batch struct {
-	queues []*sessionQueue        // with their oldest items
-	pauses map[string]store.Pause // as they were stored before the round
-	held   error                  // the shortest pause that holds other items back, or nil
+	queues        []*sessionQueue        // with their oldest items
+	pauses        map[string]store.Pause // as they were stored before the round
+	earliestPause error                  // of those that hold other items back, or nil
 }
 
-// pauseFor returns the pause of an agent's items, or with "" that of all items. It returns nil if there is none.
+// pauseFor returns the active pause of an agent's items, or of all items if agent is "". It returns nil if there is
+// none.
 func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pausedError {
 	if p := sub.paused[agent]; p != nil {
 		return p
@@ -140,40 +142,42 @@ func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pau
 	if wait := time.Until(p.Until); wait > 0 && wait <= PauseMax && !sub.force {
 		return &pausedError{
 			until: p.Until,
-			why:   fmt.Errorf("next attempt in %v: %s", wait.Round(time.Second), p.Problem),
+			cause: fmt.Errorf("next attempt in %v: %s", wait.Round(time.Second), p.Problem),
 		}
 	}
 
 	return nil
 }
 
-// pause makes the items of an agent wait, or with "" all items.
-func (sub *submitter) pause(agent string, why error, wait time.Duration) {
+// pause delays the items of an agent, or all items if agent is "". It does not replace an existing pause.
+func (sub *submitter) pause(agent string, cause error, wait time.Duration) {
 	if sub.paused[agent] == nil {
-		sub.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), why: why}
+		sub.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), cause: cause}
 	}
 }
 
-// requestFailed begins the pauses after a request for some queues has failed as a whole.
-func (sub *submitter) requestFailed(queues []*sessionQueue, err error, wait time.Duration) {
-	if !refusesRequests(err) {
+// handleRequestFailure handles a request that failed as a whole. After a permanent refusal, it denies the agents of the
+// queues. After any other error, it pauses all items for wait.
+func (sub *submitter) handleRequestFailure(queues []*sessionQueue, err error, wait time.Duration) {
+	if !isPermanentRefusal(err) {
 		sub.pause("", err, wait)
 		return
 	}
 
 	for _, queue := range queues {
-		sub.deny(queue.agent, refusedRequest(err), false)
+		sub.denyAgent(queue.agent, explainRefusal(err), false)
 	}
 }
 
-// withoutRefused returns the queues that are worth an attempt. It renews the pauses of the others.
-func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTrying []*sessionQueue) {
+// skipRefusedQueues returns the queues to submit in this round. It omits those whose agent the region would refuse
+// again, and renews their pauses.
+func (sub *submitter) skipRefusedQueues(ctx context.Context, next batch) (worthTrying []*sessionQueue) {
 	admissions := map[string]admission{} // so that the region is asked once about an agent
 	for _, queue := range next.queues {
 		last := next.pauses[queue.agent]
 		known, asked := admissions[queue.agent]
 		if !asked && last.Denies {
-			known = sub.askAgain(ctx, queue.agent)
+			known = sub.recheckAdmission(ctx, queue.agent)
 		} else if !asked {
 			known = sub.lastAdmission(queue.agent)
 		}
@@ -181,15 +185,15 @@ func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTryi
 		queue.terms = known.Terms
 
 		// Under the same terms, a final refusal would only be repeated, and add another entry to the ledger.
-		hopeless := known.Problem != "" || (last.Final && last.Terms == known.Terms)
-		if !last.Denies || !hopeless || sub.force {
+		stillRefused := known.Problem != "" || (last.Final && last.Terms == known.Terms)
+		if !last.Denies || !stillRefused || sub.force {
 			worthTrying = append(worthTrying, queue)
 			continue
 		}
 
 		sub.paused[queue.agent] = &pausedError{
 			until:  time.Now().Add(pauseRefused),
-			why:    errors.New(known.problem(last)),
+			cause:  errors.New(known.denialReason(last)),
 			denies: true,
 			final:  last.Final,
 		}
@@ -197,11 +201,11 @@ func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTryi
 	return worthTrying
 }
 
-// gather chooses the work of the next round.
-func (sub *submitter) gather(tx *store.Tx) batch {
-	// In a new store, other items have the same numbers.
-	if origin := tx.Origin(); origin != sub.origin {
-		sub.origin = origin
+// nextBatch selects the items of the next round, and skips those of paused agents.
+func (sub *submitter) nextBatch(tx *store.Tx) batch {
+	// A replaced store reuses the sequence numbers for other items, so the queues are no longer valid.
+	if storeID := tx.Origin(); storeID != sub.storeID {
+		sub.storeID = storeID
 		clear(sub.queues)
 	}
 	maps.DeleteFunc(sub.queues, func(session string, queue *sessionQueue) bool {
@@ -225,51 +229,53 @@ func (sub *submitter) gather(tx *store.Tx) batch {
 			continue
 		}
 		pausedAgents = append(pausedAgents, agent)
-		if next.held == nil || pause.until.Before(soonest) {
-			next.held = pause
+		if next.earliestPause == nil || pause.until.Before(soonest) {
+			next.earliestPause = pause
 			soonest = pause.until
 		}
 	}
 
 	if len(pausedAgents) < len(agents) {
-		next.queues = sub.load(tx, pausedAgents)
+		next.queues = sub.loadQueues(tx, pausedAgents)
 	}
 	return next
 }
 
-// load reads the oldest items into the queues of their sessions. Beyond the limits of a round, it reads only the items
-// for which those queues have envelopes, because their receipts may arrive in this round.
-func (sub *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
+// loadQueues loads the oldest items into the queues of their sessions, up to the limits of a round, and returns those
+// queues.
+func (sub *submitter) loadQueues(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
 	var items, size int
-	var newestSigned uint64
+	var lastSigned uint64
 	for item := range tx.Items(pausedAgents...) {
+		// Beyond the limits, load only the items that these queues have already signed, because their receipts may
+		// arrive in this round.
 		full := items >= sub.itemsMax || size >= roundBytesMax
-		if full && item.Seq > newestSigned {
+		if full && item.Seq > lastSigned {
 			break
 		}
 
 		queue := sub.queues[item.Session]
 		inRound := slices.Contains(queues, queue)
-		if full && (!inRound || item.Seq > queue.newestSigned()) {
+		if full && (!inRound || item.Seq > queue.lastSignedSeq()) {
 			continue
 		}
 		if !inRound {
-			queue = sub.emptyQueue(tx, item)
+			queue = sub.resetQueue(tx, item)
 			queues = append(queues, queue)
-			newestSigned = max(newestSigned, queue.newestSigned())
+			lastSigned = max(lastSigned, queue.lastSignedSeq())
 		}
 
 		items++
 		size += tx.ReadStep(item)
-		item.Proofs = queue.Begun[item.Seq]
-		queue.items = append(queue.items, &work{Item: item})
+		item.Proofs = queue.Proofs[item.Seq]
+		queue.items = append(queue.items, &roundItem{Item: item})
 	}
 	return queues
 }
 
-// emptyQueue returns the queue of an item's session, without items. If this process does not have it yet, it continues
-// where the last one stopped.
-func (sub *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
+// resetQueue returns the queue of an item's session, with its item list cleared. If this process has no such queue yet,
+// it restores the one that the previous process stored.
+func (sub *submitter) resetQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 	queue := sub.queues[item.Session]
 	if queue == nil {
 		queue = newSessionQueue(item.Session)
@@ -282,18 +288,18 @@ func (sub *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 	return queue
 }
 
-// round submits the items of a batch once.
-func (sub *submitter) round(ctx context.Context, next batch) error {
+// runRound signs, stores and sends the envelopes of a batch once, and stores the results.
+func (sub *submitter) runRound(ctx context.Context, next batch) error {
 	clear(sub.recorded)
-	worthTrying := sub.withoutRefused(ctx, next)
-	ready := sub.prepare(ctx, worthTrying)
+	worthTrying := sub.skipRefusedQueues(ctx, next)
+	ready := sub.prepareQueues(ctx, worthTrying)
 	for _, queue := range ready {
-		sub.sign(queue)
+		sub.signQueue(queue)
 	}
 
 	// An envelope is on disk before it is sent. Otherwise its step could be signed again after a crash, and be
 	// recorded twice.
-	err := sub.update(ctx, func(tx *store.Tx) {
+	err := sub.updateStore(ctx, func(tx *store.Tx) {
 		for _, queue := range ready {
 			queue.save(tx)
 			tx.Sync()
@@ -303,29 +309,30 @@ func (sub *submitter) round(ctx context.Context, next batch) error {
 		return err
 	}
 
-	answered := sub.send(ctx, ready)
+	responded := sub.sendEnvelopes(ctx, ready)
 	for agent := range sub.recorded {
-		sub.forgetRefusal(agent)
+		sub.clearRefusal(agent)
 	}
 
 	// This needs no sync. If it is lost, the same envelopes are sent again and get the same receipts.
-	return sub.update(ctx, func(tx *store.Tx) {
-		for _, queue := range answered {
-			sub.done += queue.deleteFinished(tx)
+	return sub.updateStore(ctx, func(tx *store.Tx) {
+		for _, queue := range responded {
+			sub.submitted += queue.deleteFinished(tx)
 			queue.save(tx)
 		}
 		sub.savePauses(tx, next)
 	})
 }
 
-// update changes the store, even if the context has ended.
-func (sub *submitter) update(ctx context.Context, change func(*store.Tx)) error {
+// updateStore runs change in a transaction, even if the context has ended. It returns [ErrReplaced] if the store is no
+// longer the one that the items came from.
+func (sub *submitter) updateStore(ctx context.Context, change func(*store.Tx)) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
 	return sub.store.Update(ctx, func(tx *store.Tx) error {
-		// The change would delete other items, which have the same numbers.
-		if sub.origin != "" && sub.origin != tx.Origin() {
+		// A replaced store reuses the sequence numbers, so the change would delete other items.
+		if sub.storeID != "" && sub.storeID != tx.Origin() {
 			return ErrReplaced
 		}
 		change(tx)
@@ -334,9 +341,9 @@ func (sub *submitter) update(ctx context.Context, change func(*store.Tx)) error 
 }
 
 // savePauses stores the pauses that a round has begun or ended.
-func (sub *submitter) savePauses(tx *store.Tx, done batch) {
+func (sub *submitter) savePauses(tx *store.Tx, round batch) {
 	termsOf := map[string]string{"": ""}
-	for _, queue := range done.queues {
+	for _, queue := range round.queues {
 		termsOf[queue.agent] = queue.terms
 	}
 
@@ -344,14 +351,14 @@ func (sub *submitter) savePauses(tx *store.Tx, done batch) {
 		next := store.Pause{Agent: agent}
 		if begun := sub.paused[agent]; begun != nil {
 			next.Until = begun.until
-			next.Problem = format.Truncate(begun.why.Error(), store.ErrorMax)
+			next.Problem = format.Truncate(begun.cause.Error(), store.ErrorMax)
 			next.Denies = begun.denies
 			next.Final = begun.final
 			next.Terms = terms
 		}
 
 		// Only a record in the ledger ends a denial. Going offline does not.
-		if last := done.pauses[agent]; last.Denies && !next.Denies && !sub.recorded[agent] {
+		if last := round.pauses[agent]; last.Denies && !next.Denies && !sub.recorded[agent] {
 			last.Until = next.Until
 			next = last
 		}
@@ -359,8 +366,9 @@ func (sub *submitter) savePauses(tx *store.Tx, done batch) {
 	}
 }
 
-// send sends the envelopes of some queues in one request, and settles them. It returns the queues that got an answer.
-func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answered []*sessionQueue) {
+// sendEnvelopes sends the pending envelopes of the queues in one request, and handles the results. It returns the
+// queues that got at least one result.
+func (sub *submitter) sendEnvelopes(ctx context.Context, queues []*sessionQueue) (responded []*sessionQueue) {
 	var envelopes [][]byte
 	counts := make([]int, len(queues))
 	for i, queue := range queues {
@@ -379,35 +387,35 @@ func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answere
 	// An error says nothing about the envelopes: an earlier attempt may have recorded them.
 	wait := sub.pace.Submitted(err)
 	if err != nil {
-		sub.requestFailed(queues, errors.Join(err, context.Cause(ctx)), wait)
+		sub.handleRequestFailure(queues, errors.Join(err, context.Cause(ctx)), wait)
 	}
 
 	for i, queue := range queues {
 		own := results[:min(counts[i], len(results))]
 		results = results[len(own):]
-		sub.settle(queue, own)
+		sub.handleResults(queue, own)
 		if len(own) > 0 {
-			answered = append(answered, queue)
+			responded = append(responded, queue)
 		}
 	}
-	return answered
+	return responded
 }
 
-// submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
-// then has its proofs.
-func (sub *submitter) submit(ctx context.Context, item *work) error {
+// submitUnstored submits an item that is not in the outbox, in a new session, and waits for the region's decision. On
+// success, the item's Proofs are set.
+func (sub *submitter) submitUnstored(ctx context.Context, item *roundItem) error {
 	queue := newSessionQueue(item.Session)
 	queue.agent = item.Agent
-	queue.items = []*work{item}
+	queue.items = []*roundItem{item}
 	for !item.finished {
 		if pause := cmp.Or(sub.paused[""], sub.paused[item.Agent]); pause != nil {
 			return pause
 		}
 
-		ready := sub.prepare(ctx, []*sessionQueue{queue})
+		ready := sub.prepareQueues(ctx, []*sessionQueue{queue})
 		if len(ready) > 0 {
-			sub.sign(queue)
-			sub.send(ctx, ready)
+			sub.signQueue(queue)
+			sub.sendEnvelopes(ctx, ready)
 		}
 	}
 	if item.Problem != "" {
@@ -420,15 +428,15 @@ func (sub *submitter) submit(ctx context.Context, item *work) error {
 	}
 
 	// The item with the call's result continues from this tip. Without it, that item asks the region.
-	queue.session = queue.name()
-	queue.Begun = nil
-	_ = sub.update(ctx, queue.save)
+	queue.session = queue.ledgerSession()
+	queue.Proofs = nil
+	_ = sub.updateStore(ctx, queue.save)
 	return nil
 }
 
-// work is an item in a round.
-type work struct {
+// roundItem is an item with its state during a round.
+type roundItem struct {
 	*store.Item
-	unstored bool // the item is submitted at once, past the store
+	unstored bool // the item is submitted immediately, and is not in the outbox
 	finished bool
 }

@@ -14,8 +14,10 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeRegistry is a region that knows the agent bot. It counts the requests for the agent and for the rules.
@@ -36,10 +38,10 @@ func (r *fakeRegistry) RoundTrip(request *http.Request) (*http.Response, error) 
 	}
 
 	public := federation.Key(fsmtest.Key("bot").Public()).String()
-	answer := httptest.NewRecorder()
-	answer.Header().Set("Content-Type", wire.MediaJSON)
-	answer.Write(homefile.Marshal(wire.Agent{AgentID: "bot", PublicKey: public, Teams: []string{r.team}}))
-	return answer.Result(), nil
+	response := httptest.NewRecorder()
+	response.Header().Set("Content-Type", wire.MediaJSON)
+	response.Write(homefile.Marshal(wire.Agent{AgentID: "bot", PublicKey: public, Teams: []string{r.team}}))
+	return response.Result(), nil
 }
 
 // openOutbox returns the outbox of a new process, under a rule that selects by team.
@@ -90,9 +92,8 @@ func TestRefreshIdentity_TrustsOnlyRegionForTeams(t *testing.T) {
 		region.team = "sales"
 		<-time.After(time.Minute)
 		wantTeam("a minute after a change", running, "sales")
-		if region.agents != 2 || region.policies != 2 {
-			t.Errorf("three calls in two minutes made the requests %+v, want two of each kind", region)
-		}
+		check.Equal(t, region.agents, 2)
+		check.Equal(t, region.policies, 2)
 
 		region.team = ""
 		wantTeam("after a restart without the region", region.openOutbox(t, dir), "sales")
@@ -124,4 +125,21 @@ func TestRefreshIdentity_RechecksOnlyExemptTeam(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWhoOf_RequiresRegisteredKey(t *testing.T) {
+	registered := &wire.Agent{AgentID: "bot", PublicKey: "own", Teams: []string{"finance"}}
+	check.Equal(t, whoOf("bot", "own", registered), registered.Who())
+	check.Equal(t, whoOf("bot", "other", registered), (*effect.Who)(nil))
+}
+
+func TestNeedsIdentityFetch_AfterStoredAdmissionExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOutbox(t)
+		check.NoError(t, homefile.WriteJSON(o.admissionPath("bot"), admission{Agent: "bot", Asked: time.Now()}, false))
+		check.Equal(t, o.needsIdentityFetch("bot"), false)
+
+		<-time.After(admissionTTL + time.Second)
+		check.Equal(t, o.needsIdentityFetch("bot"), true)
+	})
 }
