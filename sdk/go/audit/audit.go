@@ -67,18 +67,18 @@ type Report struct {
 }
 
 type audit struct {
-	cfg     Config
-	machine *fsm.Machine
-	origin  string
-	tree    tlog.Tree
-	served  []byte // latest certificate, as the node sent it
-	after   int64  // size of the last certificate that was checked
-	failed  error  // why a document could not be read
+	cfg         Config
+	machine     *fsm.Machine
+	origin      string
+	tree        tlog.Tree
+	latestNote  []byte // latest certificate, as the node sent it
+	checkedSize int64  // size of the last certificate that was checked
+	documentErr error  // why a document could not be read
 
-	due      []wire.Certificate // listed certificates that were not checked yet
-	listedTo int64              // size of the last one
-	more     bool               // the node has more
-	report   Report
+	unchecked []wire.Certificate // listed certificates that were not checked yet
+	listedTo  int64              // size of the last one
+	hasMore   bool               // the node has more
+	report    Report
 
 	attachments *Attachments
 	inputs      Inputs
@@ -94,13 +94,13 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		cfg.Progress = func(int64, int64) {}
 	}
 
-	a := &audit{cfg: cfg, more: true, attachments: NewAttachments(cfg.Source, cfg.Token)}
-	if err := a.begin(ctx); err != nil {
+	a := &audit{cfg: cfg, hasMore: true, attachments: NewAttachments(cfg.Source, cfg.Token)}
+	if err := a.open(ctx); err != nil {
 		return a.report, err
 	}
 	defer func() { err = errors.Join(err, a.machine.Close()) }()
 
-	err = a.run(ctx)
+	err = a.replayLedger(ctx)
 	a.report.Entries = a.machine.Size()
 	a.report.Document = a.machine.ActiveDocument()
 	if err != nil {
@@ -112,8 +112,8 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	return a.report, err
 }
 
-// begin reads what to audit, and opens the result of an earlier audit.
-func (a *audit) begin(ctx context.Context) error {
+// open reads what to audit, and opens the result of an earlier audit.
+func (a *audit) open(ctx context.Context) error {
 	fed, err := a.cfg.Source.Federation(ctx)
 	if err != nil {
 		return err
@@ -134,13 +134,13 @@ func (a *audit) begin(ctx context.Context) error {
 		}
 	}
 
-	if err := a.newest(ctx); err != nil {
+	if err := a.fetchLatestCheckpoint(ctx); err != nil {
 		return err
 	}
 
 	a.machine, err = fsm.Open(a.cfg.Store, fsm.Config{
 		Region: fed.Region, Own: a.cfg.Document,
-		Document: func(digest [32]byte) ([]byte, bool) { return a.document(ctx, digest) },
+		Document: func(digest [32]byte) ([]byte, bool) { return a.fetchDocument(ctx, digest) },
 	})
 	if err != nil {
 		return fmt.Errorf("audit: resume the previous audit in this directory: %w; "+
@@ -152,10 +152,10 @@ func (a *audit) begin(ctx context.Context) error {
 	return nil
 }
 
-// newest reads the checkpoint up to which the ledger is audited. It can verify the signatures only if the checkpoint
+// fetchLatestCheckpoint reads the checkpoint up to which the ledger is audited. It can verify the signatures only if the checkpoint
 // names the auditor's document. Otherwise they are checked at the end.
-func (a *audit) newest(ctx context.Context) (err error) {
-	a.served, err = a.cfg.Source.Checkpoint(ctx)
+func (a *audit) fetchLatestCheckpoint(ctx context.Context) (err error) {
+	a.latestNote, err = a.cfg.Source.Checkpoint(ctx)
 	if errors.Is(err, wire.ErrNotFound) {
 		return fmt.Errorf("audit: the region has no certificate yet, so its ledger cannot be verified: %w", err)
 	}
@@ -163,16 +163,16 @@ func (a *audit) newest(ctx context.Context) (err error) {
 		return err
 	}
 
-	c, err := checkpoint.ParseUnverified(a.served)
+	c, err := checkpoint.ParseUnverified(a.latestNote)
 	if err != nil {
-		return notValid("node checkpoint: %w", err)
+		return invalidf("node checkpoint: %w", err)
 	}
-	if ledgerOf(c) != a.origin {
-		return notValid("the checkpoint origin is %q, but the node belongs to %q", c.Origin, a.origin)
+	if originWithoutGeneration(c) != a.origin {
+		return invalidf("the checkpoint origin is %q, but the node belongs to %q", c.Origin, a.origin)
 	}
 	if d := a.cfg.Document; d != nil && d.Digest() == c.DocumentDigest {
-		if _, err := certificate.NewClient(d).Verify(a.served); err != nil {
-			return notValid("latest certificate (%d entries): %w", c.Size, err)
+		if _, err := certificate.NewClient(d).Verify(a.latestNote); err != nil {
+			return invalidf("latest certificate (%d entries): %w", c.Size, err)
 		}
 	}
 
@@ -180,9 +180,11 @@ func (a *audit) newest(ctx context.Context) (err error) {
 	return nil
 }
 
-// ledgerOf returns the origin line of a checkpoint without the region's generation. The active document determines
+// originWithoutGeneration returns the origin line of a checkpoint without the region's generation. The active document determines
 // that.
-func ledgerOf(c *checkpoint.Checkpoint) string { return checkpoint.Origin(c.Federation(), c.Region()) }
+func originWithoutGeneration(c *checkpoint.Checkpoint) string {
+	return checkpoint.Origin(c.Federation(), c.Region())
+}
 
 // resume checks that the node's ledger continues the one of an earlier audit.
 func (a *audit) resume(ctx context.Context) error {
@@ -212,24 +214,24 @@ func (a *audit) continueFrom(ctx context.Context, earlier *fsm.View, size int64)
 			first.Region, a.machine.ActiveDocument().Name)
 	}
 	if size > a.tree.N {
-		return notValid("a previous audit replayed %d entries, but the node's latest certificate covers only %d: "+
+		return invalidf("a previous audit replayed %d entries, but the node's latest certificate covers only %d: "+
 			"this is a different ledger or an older copy", size, a.tree.N)
 	}
 
-	a.after, err = earlier.CertifiedSize()
+	a.checkedSize, err = earlier.CertifiedSize()
 	if err != nil {
 		return err
 	}
-	a.listedTo = a.after
+	a.listedTo = a.checkedSize
 
 	if size == a.tree.N {
 		return nil
 	}
-	return a.extends(ctx, earlier, size)
+	return a.checkExtends(ctx, earlier, size)
 }
 
-// extends checks that the ledger begins with the entries that an earlier audit executed.
-func (a *audit) extends(ctx context.Context, v *fsm.View, size int64) error {
+// checkExtends checks that the ledger begins with the entries that an earlier audit executed.
+func (a *audit) checkExtends(ctx context.Context, v *fsm.View, size int64) error {
 	root, err := v.Ledger().Root(size)
 	if err != nil {
 		return err
@@ -237,67 +239,67 @@ func (a *audit) extends(ctx context.Context, v *fsm.View, size int64) error {
 	return NewTiles(ctx, a.cfg.Source, "", a.tree).CheckExtends(tlog.Tree{N: size, Hash: root})
 }
 
-// document gets a federation document for the state machine. If it cannot, it keeps the reason in a.failed.
-func (a *audit) document(ctx context.Context, digest [32]byte) ([]byte, bool) {
+// fetchDocument gets a federation document for the state machine. If it cannot, it keeps the reason in a.failed.
+func (a *audit) fetchDocument(ctx context.Context, digest [32]byte) ([]byte, bool) {
 	if d := a.cfg.Document; d != nil && d.Digest() == digest {
 		return d.Canonical(), true
 	}
 
 	text, err := a.cfg.Source.DocumentText(ctx, hex.EncodeToString(digest[:]))
 	if err != nil {
-		a.failed = err
+		a.documentErr = err
 		return nil, false
 	}
 	if federation.DigestOf(text) != digest {
-		a.failed = notValid("the node returned the wrong content for federation document %x", digest)
+		a.documentErr = invalidf("the node returned the wrong content for federation document %x", digest)
 		return nil, false
 	}
 	return text, true
 }
 
-// run executes the ledger from one certificate to the next, and checks each against the result.
-func (a *audit) run(ctx context.Context) error {
-	if a.after == a.tree.N {
-		return a.recheck()
+// replayLedger executes the ledger from one certificate to the next, and checks each against the result.
+func (a *audit) replayLedger(ctx context.Context) error {
+	if a.checkedSize == a.tree.N {
+		return a.recheckLatest()
 	}
 
 	bundles, stop := readAhead(ctx, a.cfg.Source, a.cfg.Token, a.tree, a.machine.Size())
 	defer stop()
 
-	var left bundle
-	for a.after < a.tree.N {
-		note, size, err := a.next(ctx)
+	var remaining bundle
+	for a.checkedSize < a.tree.N {
+		note, size, err := a.nextCertificate(ctx)
 		if err != nil {
 			return err
 		}
 
-		if err := a.executeTo(ctx, size, &left, bundles); err != nil {
+		if err := a.replayTo(ctx, size, &remaining, bundles); err != nil {
 			return err
 		}
-		if err := a.certified(note, size); err != nil {
+		if err := a.checkCertificate(note, size); err != nil {
 			return err
 		}
 	}
 
-	return a.trusted()
+	return a.checkTrustChain()
 }
 
-// executeTo applies entries until the ledger has a size. left has the entries that were read but not applied yet.
-func (a *audit) executeTo(ctx context.Context, size int64, left *bundle, bundles <-chan bundle) error {
+// replayTo applies entries until the ledger has a size. left has the entries that were read but not applied yet.
+func (a *audit) replayTo(ctx context.Context, size int64, remaining *bundle, bundles <-chan bundle) error {
 	for a.machine.Size() < size {
 		if ctx.Err() != nil {
 			// The next audit reads the remaining entries again.
 			return fmt.Errorf("audit: interrupted: %w", context.Cause(ctx))
 		}
-		if len(left.entries) == 0 {
-			*left = <-bundles
-			if left.err != nil {
-				return left.err
+		if len(remaining.entries) == 0 {
+			*remaining = <-bundles
+			if remaining.err != nil {
+				return remaining.err
 			}
 			continue
 		}
 
-		if err := a.execute(ctx, left, size); err != nil {
+		if err := a.replayEntries(ctx, remaining, size); err != nil {
 			return err
 		}
 		a.cfg.Progress(a.machine.Size(), a.tree.N)
@@ -305,10 +307,10 @@ func (a *audit) executeTo(ctx context.Context, size int64, left *bundle, bundles
 	return nil
 }
 
-// execute applies some entries of a bundle, at most up to a size, and removes them from it.
-func (a *audit) execute(ctx context.Context, b *bundle, size int64) error {
-	due := min(int64(len(b.entries)), size-a.machine.Size())
-	n, err := a.repeatAnalyses(ctx, b.parsed[:due])
+// replayEntries applies some entries of a bundle, at most up to a size, and removes them from it.
+func (a *audit) replayEntries(ctx context.Context, b *bundle, size int64) error {
+	count := min(int64(len(b.entries)), size-a.machine.Size())
+	n, err := a.replayAnalyses(ctx, b.parsed[:count])
 	if err != nil {
 		return err
 	}
@@ -319,36 +321,36 @@ func (a *audit) execute(ctx context.Context, b *bundle, size int64) error {
 		b.entries = b.entries[n:]
 		b.parsed = b.parsed[n:]
 		return nil
-	case errors.Is(err, documents.ErrUntrusted) && a.failed != nil:
-		return fmt.Errorf("audit: fetch the federation document referenced by an entry: %w", a.failed)
+	case errors.Is(err, documents.ErrUntrusted) && a.documentErr != nil:
+		return fmt.Errorf("audit: fetch the federation document referenced by an entry: %w", a.documentErr)
 	case errors.Is(err, fsm.ErrDiverged), errors.Is(err, documents.ErrUntrusted):
-		return notValid("an entry differs on replay: %w", err)
+		return invalidf("an entry differs on replay: %w", err)
 	case errors.Is(err, fsm.ErrStop):
 		return fmt.Errorf("audit: replay from entry %d: %w", a.machine.Size(), err)
 	}
 
 	// Either the store failed, or the entry is invalid. An empty batch fails only in the first case.
-	if serr := a.machine.ApplyParsed(nil, nil); serr != nil {
-		return fmt.Errorf("audit: replay from entry %d: %w", a.machine.Size(), serr)
+	if storeErr := a.machine.ApplyParsed(nil, nil); storeErr != nil {
+		return fmt.Errorf("audit: replay from entry %d: %w", a.machine.Size(), storeErr)
 	}
-	return notValid("replay failed: %w", err)
+	return invalidf("replay failed: %w", err)
 }
 
-// next returns the next certificate by size. The last one is the latest.
-func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
+// nextCertificate returns the next certificate by size. The last one is the latest.
+func (a *audit) nextCertificate(ctx context.Context) (note []byte, size int64, err error) {
 	for {
-		for len(a.due) > 0 {
-			c := a.due[0]
-			a.due = a.due[1:]
+		for len(a.unchecked) > 0 {
+			c := a.unchecked[0]
+			a.unchecked = a.unchecked[1:]
 			if c.Size <= a.listedTo {
-				return nil, 0, notValid("certificates are out of order: size %d is listed after size %d",
+				return nil, 0, invalidf("certificates are out of order: size %d is listed after size %d",
 					c.Size, a.listedTo)
 			}
 
 			a.listedTo = c.Size
 			if c.Size >= a.tree.N {
-				a.due = nil
-				a.more = false
+				a.unchecked = nil
+				a.hasMore = false
 				break
 			}
 
@@ -358,8 +360,8 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 			}
 		}
 
-		if !a.more {
-			return a.served, a.tree.N, nil
+		if !a.hasMore {
+			return a.latestNote, a.tree.N, nil
 		}
 
 		page, err := a.cfg.Source.Certificates(ctx, a.listedTo, wire.CertificatesMax)
@@ -372,22 +374,22 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 			return nil, 0, err
 		}
 
-		a.due = page.Certificates
-		a.more = page.Next != nil && len(page.Certificates) > 0
+		a.unchecked = page.Certificates
+		a.hasMore = page.Next != nil && len(page.Certificates) > 0
 	}
 }
 
-// certified compares a certificate with the result of the entries up to its size. The document of that time only shows
-// that the history is consistent: [audit.trusted] decides whether to trust it.
-func (a *audit) certified(served []byte, size int64) error {
-	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(served)
+// checkCertificate compares a certificate with the result of the entries up to its size. The document of that time only shows
+// that the history is consistent: [audit.checkTrustChain] decides whether to trust it.
+func (a *audit) checkCertificate(note []byte, size int64) error {
+	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(note)
 	if err != nil {
-		return notValid("certificate for %d entries: %w", size, err)
+		return invalidf("certificate for %d entries: %w", size, err)
 	}
 
 	claimed := verified.Checkpoint()
-	if ledgerOf(&claimed) != a.origin || claimed.Size != size {
-		return notValid("certificate for %d entries: "+
+	if originWithoutGeneration(&claimed) != a.origin || claimed.Size != size {
+		return invalidf("certificate for %d entries: "+
 			"it covers %d entries of %q, but the node listed it under %q",
 			size, claimed.Size, claimed.Origin, a.origin)
 	}
@@ -413,7 +415,7 @@ func (a *audit) certified(served []byte, size int64) error {
 		DocumentDigest: claimed.DocumentDigest,
 	})
 	if errors.Is(err, fsm.ErrDiverged) {
-		return notValid("certificate for %d entries does not match the entries: %w", size, err)
+		return invalidf("certificate for %d entries does not match the entries: %w", size, err)
 	}
 	if err != nil {
 		return fmt.Errorf("audit: checkpoint %d entries: %w", size, err)
@@ -427,17 +429,17 @@ func (a *audit) certified(served []byte, size int64) error {
 		return fmt.Errorf("audit: record certificate for %d entries: %w", size, err)
 	}
 
-	a.after = size
+	a.checkedSize = size
 	a.report.Certificates++
 	a.report.Attested = &Attested{Checkpoint: claimed, Cosigners: verified.Cosigners()}
 	return nil
 }
 
-// recheck checks the certificate once more if there are no new entries.
-func (a *audit) recheck() error {
-	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(a.served)
+// recheckLatest checks the certificate once more if there are no new entries.
+func (a *audit) recheckLatest() error {
+	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(a.latestNote)
 	if err != nil {
-		return notValid("latest certificate (%d entries): %w", a.tree.N, err)
+		return invalidf("latest certificate (%d entries): %w", a.tree.N, err)
 	}
 
 	v, err := a.machine.View()
@@ -452,24 +454,24 @@ func (a *audit) recheck() error {
 
 	c := verified.Checkpoint()
 	if string(seal.Body()) != string(c.Body()) {
-		return notValid("a previous audit found attested checkpoint %q, but the node now has %q: "+
+		return invalidf("a previous audit found attested checkpoint %q, but the node now has %q: "+
 			"the region has two conflicting certificates", seal.Body(), c.Body())
 	}
 
 	a.report.Certificates++
 	a.report.Attested = &Attested{Checkpoint: c, Cosigners: verified.Cosigners()}
 	a.cfg.Progress(a.tree.N, a.tree.N)
-	return a.trusted()
+	return a.checkTrustChain()
 }
 
-// trusted returns an error unless the light client gets from the auditor's document to the latest certificate.
-func (a *audit) trusted() error {
+// checkTrustChain returns an error unless the light client gets from the auditor's document to the latest certificate.
+func (a *audit) checkTrustChain() error {
 	d := a.cfg.Document
 	if d == nil {
 		return nil
 	}
 	if a.machine.ActiveDocument().Version < d.Version {
-		return notValid("the ledger's active federation document is version %d, "+
+		return invalidf("the ledger's active federation document is version %d, "+
 			"but yours is version %d: use the active version, or an up-to-date node",
 			a.machine.ActiveDocument().Version, d.Version)
 	}
@@ -477,14 +479,14 @@ func (a *audit) trusted() error {
 	light := certificate.NewClient(d)
 	err := fsm.WithView(a.machine, func(v *fsm.View) error { return light.FollowLedger(v.Documents()) })
 	if errors.Is(err, certificate.ErrAdoption) {
-		return notValid("%w", err)
+		return invalidf("%w", err)
 	}
 	if err != nil {
 		return err
 	}
 
-	if _, err := light.Verify(a.served); err != nil {
-		return notValid("latest certificate (%d entries): %w", a.tree.N, err)
+	if _, err := light.Verify(a.latestNote); err != nil {
+		return invalidf("latest certificate (%d entries): %w", a.tree.N, err)
 	}
 	return nil
 }

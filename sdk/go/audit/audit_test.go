@@ -241,7 +241,7 @@ func TestAudit_ResumesAfterInterruption(t *testing.T) {
 	s.grow(t, "more", 700)
 	report, err := run(0)
 	if err != nil || report.Resumed != total || report.Entries != s.certs[len(s.certs)-1].Size {
-		t.Fatalf("next audit = %+v, %v; want it to go from %d to the newest certificate", report, err, total)
+		t.Fatalf("next audit = %+v, %v; want it to go from %d to the latest certificate", report, err, total)
 	}
 
 	report, err = run(0)
@@ -430,7 +430,7 @@ func TestAudit_NamesTamperedPart(t *testing.T) {
 		"certificates out of order": {func(_ *testing.T, s *fakeNode) {
 			s.certs = []wire.Certificate{{Size: 301, Note: s.certs[0].Note}, {Size: 301, Note: s.certs[0].Note}}
 		}, "after size 301"},
-		"a cosignature of the newest certificate": {func(_ *testing.T, s *fakeNode) {
+		"a cosignature of the latest certificate": {func(_ *testing.T, s *fakeNode) {
 			s.latest = []byte(strings.Replace(string(s.latest), "— test/b", "— test/x", 1))
 		}, "latest certificate (601 entries)"},
 		"a certificate without a quorum": {func(_ *testing.T, s *fakeNode) {

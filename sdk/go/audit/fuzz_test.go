@@ -23,7 +23,7 @@ func FuzzBundle(f *testing.F) {
 	f.Add(framed[:len(framed)-1], uint8(1))
 	f.Add([]byte{0xff, 0xff}, uint8(200))
 	f.Fuzz(func(t *testing.T, data []byte, count uint8) {
-		entries, err := cut(data, int(count))
+		entries, err := splitEntries(data, int(count))
 		if err != nil {
 			return
 		}

@@ -71,18 +71,18 @@ type Tiles struct {
 	// Save, if non-nil, is called with each verified hash tile, possibly more than once.
 	Save func(t tlog.Tile, data []byte)
 
-	ctx    context.Context
-	source Source
-	token  string
-	tree   tlog.Tree
-	kept   map[tlog.Tile][]byte // checked tiles that are needed again: partial ones, and those above level 0
-	fresh  []tlog.Tile          // requested since reading was called
-	failed error                // why a tile could not be read
+	ctx      context.Context
+	source   Source
+	token    string
+	tree     tlog.Tree
+	cache    map[tlog.Tile][]byte // checked tiles that are needed again: partial ones, and those above level 0
+	fetched  []tlog.Tile          // requested since reading was called
+	fetchErr error                // why a tile could not be read
 }
 
 // NewTiles returns a reader for the tiles of tree, usable until ctx is done. The token is the same as in [Config].
 func NewTiles(ctx context.Context, source Source, token string, tree tlog.Tree) *Tiles {
-	return &Tiles{ctx: ctx, source: source, token: token, tree: tree, kept: map[tlog.Tile][]byte{}}
+	return &Tiles{ctx: ctx, source: source, token: token, tree: tree, cache: map[tlog.Tile][]byte{}}
 }
 
 // EntriesTile returns the entry tile with the given number in a tree of size treeSize. The last tile may be partial.
@@ -101,8 +101,8 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 	if data, err = t.source.Tile(t.ctx, tile, t.token); err != nil {
 		return nil, nil, err
 	}
-	if entries, err = cut(data, tile.W); err != nil {
-		return nil, nil, notValid("%s: %w", torchwood.TilePath(tile), err)
+	if entries, err = splitEntries(data, tile.W); err != nil {
+		return nil, nil, invalidf("%s: %w", torchwood.TilePath(tile), err)
 	}
 
 	hashes, err := t.Hashes(number)
@@ -113,7 +113,7 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 	base := number * torchwood.TileWidth
 	for i, entry := range entries {
 		if merkle.LeafHash(entry) != hashes[i] {
-			return nil, nil, notValid("entry %d: hash does not match the attested tree of %d entries",
+			return nil, nil, invalidf("entry %d: hash does not match the attested tree of %d entries",
 				base+int64(i), t.tree.N)
 		}
 	}
@@ -132,7 +132,7 @@ func (t *Tiles) Hashes(number int64) ([]tlog.Hash, error) {
 
 // ReadHashes implements [tlog.HashReader].
 func (t *Tiles) ReadHashes(indexes []int64) (hashes []tlog.Hash, err error) {
-	err = t.reading(func(r tlog.HashReader) error {
+	err = t.withHashReader(func(r tlog.HashReader) error {
 		hashes, err = r.ReadHashes(indexes)
 		return err
 	})
@@ -170,14 +170,14 @@ func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 func ParseEntry(data []byte) (*entry.Entry, error) {
 	e, err := entry.Parse(data)
 	if err != nil {
-		return nil, notValid("%w", err)
+		return nil, invalidf("%w", err)
 	}
 	return e, nil
 }
 
 // Include returns the inclusion path of an entry.
 func (t *Tiles) Include(index int64) (path []merkle.Hash, err error) {
-	err = t.reading(func(r tlog.HashReader) error {
+	err = t.withHashReader(func(r tlog.HashReader) error {
 		path, err = tlog.ProveRecord(t.tree.N, index, r)
 		return err
 	})
@@ -187,7 +187,7 @@ func (t *Tiles) Include(index int64) (path []merkle.Hash, err error) {
 // CheckExtends verifies that the tree is an append-only extension of an earlier, smaller tree.
 func (t *Tiles) CheckExtends(earlier tlog.Tree) error {
 	var proof tlog.TreeProof
-	if err := t.reading(func(r tlog.HashReader) (err error) {
+	if err := t.withHashReader(func(r tlog.HashReader) (err error) {
 		proof, err = tlog.ProveTree(t.tree.N, earlier.N, r)
 		return err
 	}); err != nil {
@@ -195,14 +195,14 @@ func (t *Tiles) CheckExtends(earlier tlog.Tree) error {
 	}
 
 	if err := merkle.CheckConsistency(proof, t.tree.N, t.tree.Hash, earlier.N, earlier.Hash); err != nil {
-		return notValid("the ledger of %d entries does not extend the earlier ledger of %d entries: "+
+		return invalidf("the ledger of %d entries does not extend the earlier ledger of %d entries: "+
 			"the region's ledger has forked (%w)", t.tree.N, earlier.N, err)
 	}
 	return nil
 }
 
-// cut splits a tile into exactly count entries.
-func cut(data []byte, count int) ([][]byte, error) {
+// splitEntries splits a tile into exactly count entries.
+func splitEntries(data []byte, count int) ([][]byte, error) {
 	entries := make([][]byte, 0, count)
 	for i := range count {
 		if len(data) == 0 {
@@ -225,45 +225,45 @@ func cut(data []byte, count int) ([][]byte, error) {
 // parse parses the entries and verifies the signatures of their proofs. It sets b.err if one is invalid.
 func (b *bundle) parse() {
 	envelopes := make([]*pci.Envelope, 0, len(b.entries))
-	at := make([]int64, 0, len(b.entries))
+	indexes := make([]int64, 0, len(b.entries))
 	b.parsed = make([]*entry.Entry, len(b.entries))
 	for i, text := range b.entries {
 		index := b.first + int64(i)
 		e, err := entry.Parse(text)
 		if err != nil {
-			b.err = notValid("entry %d: %w", index, err)
+			b.err = invalidf("entry %d: %w", index, err)
 			return
 		}
 
 		b.parsed[i] = e
 		if e.Envelope != nil {
 			envelopes = append(envelopes, e.Envelope)
-			at = append(at, index)
+			indexes = append(indexes, index)
 		}
 	}
 
 	for i, err := range pci.VerifyBatch(envelopes) {
 		if err != nil {
-			b.err = notValid("entry %d: invalid proof signature: %w", at[i], err)
+			b.err = invalidf("entry %d: invalid proof signature: %w", indexes[i], err)
 			return
 		}
 	}
 }
 
-// reading calls read with the hashes of a tree. If they do not lead to its root, the error names the tiles.
-func (t *Tiles) reading(read func(tlog.HashReader) error) error {
-	t.fresh = nil
-	t.failed = nil
+// withHashReader calls read with the hashes of a tree. If they do not lead to its root, the error names the tiles.
+func (t *Tiles) withHashReader(read func(tlog.HashReader) error) error {
+	t.fetched = nil
+	t.fetchErr = nil
 	err := read(tlog.TileHashReader(t.tree, (*hashTiles)(t)))
 	switch {
-	case t.failed != nil:
-		return t.failed
+	case t.fetchErr != nil:
+		return t.fetchErr
 	case err != nil:
-		paths := make([]string, len(t.fresh))
-		for i, tile := range t.fresh {
+		paths := make([]string, len(t.fetched))
+		for i, tile := range t.fetched {
 			paths[i] = torchwood.TilePath(tile)
 		}
-		return notValid("one of the hash tiles %v does not match the attested root of %d entries: %w",
+		return invalidf("one of the hash tiles %v does not match the attested root of %d entries: %w",
 			paths, t.tree.N, err)
 	}
 
@@ -278,19 +278,19 @@ func (*hashTiles) Height() int { return torchwood.TileHeight }
 func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	data := make([][]byte, len(tiles))
 	for i, t := range tiles {
-		if kept, ok := h.kept[t]; ok {
-			data[i] = kept
+		if cached, ok := h.cache[t]; ok {
+			data[i] = cached
 			continue
 		}
 
-		h.fresh = append(h.fresh, t)
-		data[i], h.failed = h.source.Tile(h.ctx, t, "")
-		if h.failed != nil {
-			return nil, h.failed
+		h.fetched = append(h.fetched, t)
+		data[i], h.fetchErr = h.source.Tile(h.ctx, t, "")
+		if h.fetchErr != nil {
+			return nil, h.fetchErr
 		}
 		if len(data[i]) != t.W*tlog.HashSize {
-			h.failed = notValid("%s: got %d bytes, want %d hashes", torchwood.TilePath(t), len(data[i]), t.W)
-			return nil, h.failed
+			h.fetchErr = invalidf("%s: got %d bytes, want %d hashes", torchwood.TilePath(t), len(data[i]), t.W)
+			return nil, h.fetchErr
 		}
 	}
 
@@ -301,7 +301,7 @@ func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 func (h *hashTiles) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	for i, t := range tiles {
 		if t.L > 0 || t.W < torchwood.TileWidth {
-			h.kept[t] = data[i]
+			h.cache[t] = data[i]
 		}
 		if h.Save != nil {
 			h.Save(t, data[i])
@@ -321,6 +321,6 @@ func (e *InvalidError) Error() string { return ErrInvalid.Error() + ": " + e.Cau
 // Unwrap returns [ErrInvalid] and the cause.
 func (e *InvalidError) Unwrap() []error { return []error{ErrInvalid, e.Cause} }
 
-func notValid(format string, args ...any) error {
+func invalidf(format string, args ...any) error {
 	return &InvalidError{Cause: fmt.Errorf(format, args...)}
 }

@@ -62,9 +62,9 @@ func (r *Row) ReadAttachments(read ReadFunc) error {
 		ref      *Ref
 		bytesMax int
 	}{
-		{&r.Description, r.ownRef(r.DescriptionSum), remarkBytesMax},
-		{&r.Key, r.ownRef(r.KeySum), nameBytesMax},
-		{&r.Output, r.ownRef(r.OutputSum), outputBytesMax},
+		{&r.Description, r.refInOwnEntry(r.DescriptionSum), remarkBytesMax},
+		{&r.Key, r.refInOwnEntry(r.KeySum), nameBytesMax},
+		{&r.Output, r.refInOwnEntry(r.OutputSum), outputBytesMax},
 		{&r.Output, &Ref{r.ResultEntry, r.LaterOutputSum, r.Session, r.AgentID}, outputBytesMax},
 		{&r.Reason, &Ref{Entry: r.Decided, Sum: r.ReasonSum, Agent: r.Approver}, remarkBytesMax},
 	} {
@@ -89,7 +89,7 @@ func (r *Row) ReadConversation(read ReadFunc) (state string, err error) {
 	}
 	r.ConversationDigest = hex.EncodeToString(r.ConversationSum)
 
-	text, isErased, err := read(r.ownRef(r.ConversationSum))
+	text, isErased, err := read(r.refInOwnEntry(r.ConversationSum))
 	switch {
 	case isErased:
 		return wire.ArgumentsErased, err
@@ -124,7 +124,7 @@ func (r *Row) ReadArguments(read ReadFunc) error {
 	}
 	r.InputDigest = hex.EncodeToString(r.InputSum)
 
-	text, isErased, err := read(r.ownRef(r.InputSum))
+	text, isErased, err := read(r.refInOwnEntry(r.InputSum))
 	if isErased {
 		r.ArgumentsState = wire.ArgumentsErased
 	}
@@ -144,7 +144,7 @@ func (r *Row) ReadArguments(read ReadFunc) error {
 	return nil
 }
 
-func (r *Row) ownRef(sum []byte) *Ref {
+func (r *Row) refInOwnEntry(sum []byte) *Ref {
 	return &Ref{Entry: *r.Entry, Sum: sum, Session: r.Session, Agent: r.AgentID}
 }
 

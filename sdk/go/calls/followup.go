@@ -108,7 +108,7 @@ func (r *Row) Complete(followup *Followup, now time.Time) {
 		r.Reason = followup.Reason
 		r.ReasonSum = followup.ReasonSum
 	default:
-		r.takeResult(followup)
+		r.applyResult(followup)
 	}
 
 	if r.RequestState == outcome.RequestPending && r.Expires <= outcome.Time(now.UnixMilli()).String() {
@@ -125,7 +125,7 @@ func (r *Row) Complete(followup *Followup, now time.Time) {
 	}
 }
 
-func (r *Row) takeResult(followup *Followup) {
+func (r *Row) applyResult(followup *Followup) {
 	if r.Inference != nil && r.Response == nil {
 		r.Response = followup.Response
 		r.ResponseDigest = followup.ResponseDigest

@@ -88,7 +88,7 @@ func Of(recorded *entry.Entry) *Row {
 	row.addApproval(recorded)
 	row.addRuleInputs(recorded)
 	row.addInput(recorded)
-	row.addReport(recorded)
+	row.addSenderClaims(recorded)
 	return row
 }
 
@@ -225,8 +225,8 @@ func (r *Row) addInput(e *entry.Entry) {
 	}
 }
 
-// addReport adds what only the sender says. This is the only part of a row that depends on data.meta.
-func (r *Row) addReport(recorded *entry.Entry) {
+// addSenderClaims adds what only the sender says. This is the only part of a row that depends on data.meta.
+func (r *Row) addSenderClaims(recorded *entry.Entry) {
 	meta := MetaOf(recorded)
 	r.Result = recorded.OwnResult()
 	r.TookMillis = TookMillis(&meta)
@@ -253,7 +253,7 @@ func (r *Row) addReport(recorded *entry.Entry) {
 		r.ClaimedRule = format.Truncate(meta.Rule, nameBytesMax)
 	}
 	if r.Verdict == outcome.Recorded {
-		r.Message = describeRecord(&meta)
+		r.Message = describeRecordReason(&meta)
 	}
 
 	r.Audit = meta.Audit
@@ -265,8 +265,8 @@ func (r *Row) addReport(recorded *entry.Entry) {
 	}
 }
 
-// describeRecord says why the sender has only recorded a call, if it gives a reason beside a rule's name.
-func describeRecord(meta *wire.CallMeta) string {
+// describeRecordReason says why the sender has only recorded a call, if it gives a reason beside a rule's name.
+func describeRecordReason(meta *wire.CallMeta) string {
 	switch {
 	case meta.Fault != "":
 		return fmt.Sprintf("The agent reports a fault: %q.", format.Truncate(meta.Fault, remarkBytesMax))

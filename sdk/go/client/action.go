@@ -51,7 +51,7 @@ type Action struct {
 // Transition returns a payload that moves session id to the given state. A tool call moves it to computing; for any
 // other state, omit the fields that describe a call. The region computes the path from the session's current state.
 func (a Action) Transition(id string, to session.State) (*Payload, error) {
-	data := a.data()
+	data := a.callFields()
 	if a.Previous != session.NotReported {
 		data["previous"] = a.Previous
 	}
@@ -66,7 +66,7 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 		data["request"] = digest.Fields()
 	}
 
-	payload, err := transition(id, to, data)
+	payload, err := newTransition(id, to, data)
 	if err == nil {
 		payload.request = a.request
 		payload.seed = a.Seed
@@ -74,13 +74,13 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	return payload, err
 }
 
-// data returns the fields that describe the call itself, wherever it stands in a session.
-func (a Action) data() map[string]any {
+// callFields returns the fields that describe the call itself, wherever it stands in a session.
+func (a Action) callFields() map[string]any {
 	data := map[string]any{}
 	if a.Input != nil {
 		data["input"] = a.Input
 	}
-	if meta := a.meta(); len(meta) > 0 {
+	if meta := a.metaFields(); len(meta) > 0 {
 		data["meta"] = meta
 	}
 	if a.Effects != nil {
@@ -107,7 +107,7 @@ func (a Action) data() map[string]any {
 	return data
 }
 
-func (a Action) meta() map[string]any {
+func (a Action) metaFields() map[string]any {
 	meta := map[string]any{}
 	if a.Description != "" {
 		meta["description"] = a.Description
@@ -121,18 +121,18 @@ func (a Action) meta() map[string]any {
 
 // OpenPayload returns a payload that opens a session without a tool call. A session's first call also opens it.
 func OpenPayload(id string) (*Payload, error) {
-	return payloadOf(action.SessionOpen, map[string]any{"session": id})
+	return newPayload(action.SessionOpen, map[string]any{"session": id})
 }
 
-func transition(id string, to session.State, data map[string]any) (*Payload, error) {
+func newTransition(id string, to session.State, data map[string]any) (*Payload, error) {
 	data["session"] = id
 	if to != session.Computing {
 		data["to"] = to.String()
 	}
-	return payloadOf(action.SessionTransition, data)
+	return newPayload(action.SessionTransition, data)
 }
 
-func payloadOf(action string, data map[string]any) (*Payload, error) {
+func newPayload(action string, data map[string]any) (*Payload, error) {
 	text, err := json.Marshal(data) // Input may have any type
 	p := &Payload{Action: action}
 	if err == nil {

@@ -47,8 +47,8 @@ func DeriveSalt(seed [32]byte, text string) attachment.Attachment {
 	return attachment.Attachment{Salt: [32]byte(mac.Sum(nil)), Text: text}
 }
 
-// detach handles the payload's free text in a mode of [Sender.Attachments]. It returns the attachments to send.
-func (p *Payload) detach(mode string) (*Payload, []attachment.Attachment, error) {
+// detachFreeText handles the payload's free text in a mode of [Sender.Attachments]. It returns the attachments to send.
+func (p *Payload) detachFreeText(mode string) (*Payload, []attachment.Attachment, error) {
 	switch mode {
 	case "", AttachmentsBeside, AttachmentsNone:
 	case AttachmentsPlain:
@@ -92,8 +92,8 @@ func freeTextFields(actionName string) []string {
 // dotted path such as "meta.notes" for a nested field. For data.input and any non-string field, the attachment contains
 // canonical JSON. Fields that are missing, empty, or already detached are left unchanged.
 func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Attachment, error) {
-	d := detacher{data: make([]byte, 0, dataUsualBytes), seed: p.seed}
-	err := d.object(p.Data, "", fields)
+	d := detacher{data: make([]byte, 0, dataTypicalBytes), seed: p.seed}
+	err := d.copyObject(p.Data, "", fields)
 	if err != nil {
 		return nil, nil, fmt.Errorf("hash payload attachments: %w", err)
 	}
@@ -109,7 +109,7 @@ func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Attachment, e
 	return &changed, d.attachments, nil
 }
 
-const dataUsualBytes = 1536
+const dataTypicalBytes = 1536
 
 // detacher copies payload.data, with digests in place of free text.
 type detacher struct {
@@ -118,25 +118,25 @@ type detacher struct {
 	seed        [32]byte // see [Action.Seed]
 }
 
-// object copies the object at a path. The names of the fields to detach are relative to it.
-func (d *detacher) object(v pci.Value, path string, names []string) error {
+// copyObject copies the object at a path. The names of the fields to detach are relative to it.
+func (d *detacher) copyObject(v pci.Value, path string, names []string) error {
 	d.data = append(d.data, '{')
-	for i, m := range v.AppendFields(make([]pci.Field, 0, 16)) {
+	for i, field := range v.AppendFields(make([]pci.Field, 0, 16)) {
 		if i > 0 {
 			d.data = append(d.data, ',')
 		}
-		d.data = pci.AppendString(d.data, m.Name)
+		d.data = pci.AppendString(d.data, field.Name)
 		d.data = append(d.data, ':')
 
 		var err error
-		inner := namesInside(m, names)
+		inner := nestedNames(field, names)
 		switch {
-		case slices.Contains(names, m.Name):
-			err = d.digest(path+m.Name, m.Value)
+		case slices.Contains(names, field.Name):
+			err = d.appendDigest(path+field.Name, field.Value)
 		case len(inner) > 0:
-			err = d.object(m.Value, path+m.Name+".", inner)
+			err = d.copyObject(field.Value, path+field.Name+".", inner)
 		default:
-			d.data = m.Value.AppendCanonical(d.data)
+			d.data = field.Value.AppendCanonical(d.data)
 		}
 		if err != nil {
 			return err
@@ -147,13 +147,13 @@ func (d *detacher) object(v pci.Value, path string, names []string) error {
 	return nil
 }
 
-// namesInside returns the names that lead into a field, relative to it.
-func namesInside(m pci.Field, names []string) (inner []string) {
-	if m.Value.Kind() != pci.ObjectKind {
+// nestedNames returns the names that lead into a field, relative to it.
+func nestedNames(field pci.Field, names []string) (inner []string) {
+	if field.Value.Kind() != pci.ObjectKind {
 		return nil
 	}
 
-	prefix := m.Name + "."
+	prefix := field.Name + "."
 	for _, name := range names {
 		if strings.HasPrefix(name, prefix) {
 			inner = append(inner, name[len(prefix):])
@@ -162,31 +162,31 @@ func namesInside(m pci.Field, names []string) (inner []string) {
 	return inner
 }
 
-// digest appends the salted digest of a value, and collects its attachment. It copies a value that is empty or is a
+// appendDigest appends the salted digest of a value, and collects its attachment. It copies a value that is empty or is a
 // digest.
-func (d *detacher) digest(name string, v pci.Value) error {
-	t := attachment.Attachment{Text: v.String()}
+func (d *detacher) appendDigest(name string, v pci.Value) error {
+	attached := attachment.Attachment{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {
-		t.Text = v.Canonical()
+		attached.Text = v.Canonical()
 	}
 	_, isDetached := attachment.ParseDigest(v)
-	if t.Text == "" || v.Kind() == pci.NullKind || isDetached || attachment.IsPrivate(v) {
+	if attached.Text == "" || v.Kind() == pci.NullKind || isDetached || attachment.IsPrivate(v) {
 		d.data = v.AppendCanonical(d.data)
 		return nil
 	}
 
 	if d.seed == [32]byte{} {
-		_, _ = rand.Read(t.Salt[:]) // it never fails
+		_, _ = rand.Read(attached.Salt[:]) // it never fails
 	} else {
-		t = DeriveSalt(d.seed, t.Text)
+		attached = DeriveSalt(d.seed, attached.Text)
 	}
 
-	digest, err := t.Digest()
+	digest, err := attached.Digest()
 	if err != nil {
 		return fmt.Errorf("data.%s: %w", name, err)
 	}
 
-	d.attachments = append(d.attachments, t)
+	d.attachments = append(d.attachments, attached)
 	d.data = digest.AppendCanonical(d.data)
 	return nil
 }
@@ -221,8 +221,8 @@ func (c *Client) CountAttachments(
 		}
 	}
 
-	asked := request{path: "/v1/attachments/count", query: q, token: token}
-	return read[wire.AttachmentCount](ctx, c, "count attachments", asked)
+	req := request{path: "/v1/attachments/count", query: q, token: token}
+	return read[wire.AttachmentCount](ctx, c, "count attachments", req)
 }
 
 // Attachments returns the attachments stored for a proof. The id is the same as for [Client.Receipt]. The result is
@@ -234,7 +234,7 @@ func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachmen
 		c = c.WithToken(token)
 	}
 
-	body, err := getOwn[json.RawMessage](ctx, c, what, "/v1/proofs/"+escape(id)+"/attachments", nil)
+	body, err := getWithOwnKeys[json.RawMessage](ctx, c, what, "/v1/proofs/"+escape(id)+"/attachments", nil)
 	if err != nil {
 		return nil, err
 	}

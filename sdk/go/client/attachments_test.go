@@ -35,14 +35,14 @@ func TestComplete_AttachmentModes(t *testing.T) {
 		}
 	}
 
-	// The folders go wherever the input goes.
+	// The directories go wherever the input goes.
 	dirs := client.Directories{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
 	for mode, sent := range map[string]bool{client.AttachmentsBeside: true, client.AttachmentsNone: false} {
 		proof := sign(payload, client.Sender{Attachments: mode, Directories: dirs}, client.Context{})
 		data := proof.Payload.Data.Canonical()
 		isSent := strings.Contains(string(proof.Submission()), dirs.Home)
 		if isSent != sent || strings.Contains(data, dirs.Home) || strings.Contains(data, "effects") {
-			t.Errorf("%q: got %s, want no effects, and the folders only beside a sent input", mode, proof.Submission())
+			t.Errorf("%q: got %s, want no effects, and the directories only beside a sent input", mode, proof.Submission())
 		}
 	}
 

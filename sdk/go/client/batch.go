@@ -45,12 +45,12 @@ type Batch struct {
 	SignOnly bool        // report the signed proofs without submitting them
 	Report   func(BatchResult) error
 
-	read     *Context // from the region; nil until it is needed
+	fetched  *Context // from the region; nil until it is needed
 	chains   map[string]chain
-	denials  map[string]*denial // of the sessions whose latest step was not accepted
-	items    []*item            // not reported yet, in order; all are steps of chains, or none is
-	failed   *BatchItemError    // first step that could not be signed
-	broken   error              // why results could not be got or reported
+	denials  map[string]*denialRun // of the sessions whose latest step was not accepted
+	items    []*item               // not reported yet, in order; all are steps of chains, or none is
+	signErr  *BatchItemError       // first step that could not be signed
+	fatalErr error                 // why results could not be got or reported
 	added    int
 	reported int
 }
@@ -60,17 +60,17 @@ type chain = Chain[*item]
 // item is one proof of a batch.
 type item struct {
 	BatchResult
-	number int      // from 1
-	step   *Payload // nil unless it is signed in a chain
-	cured  bool     // it was signed again once, under a newer policy
-	done   bool
+	number        int      // from 1
+	step          *Payload // nil unless it is signed in a chain
+	retriedPolicy bool     // it was signed again once, under a newer policy
+	done          bool
 
-	effects []effect.Effect // that [client.Sender.Effects] returned
-	derived bool
+	effects    []effect.Effect // that [client.Sender.Effects] returned
+	hasEffects bool
 }
 
-// sender returns a sender that derives the step's effects only once, because that may search the disk.
-func (it *item) sender(sender Sender) Sender {
+// withCachedEffects returns a sender that derives the step's effects only once, because that may search the disk.
+func (it *item) withCachedEffects(sender Sender) Sender {
 	derive := sender.Effects
 	if derive == nil {
 		return sender
@@ -79,9 +79,9 @@ func (it *item) sender(sender Sender) Sender {
 	sender.Effects = func(
 		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
 	) (_ []effect.Effect, err error) {
-		if !it.derived {
+		if !it.hasEffects {
 			it.effects, err = derive(tool, input, labels, tools)
-			it.derived = err == nil
+			it.hasEffects = err == nil
 		}
 		return it.effects, err
 	}
@@ -90,7 +90,7 @@ func (it *item) sender(sender Sender) Sender {
 
 // AddSigned adds a signed envelope, which is sent unchanged.
 func (b *Batch) AddSigned(ctx context.Context, submission []byte) error {
-	if err := b.leaveChains(ctx); err != nil {
+	if err := b.flushChains(ctx); err != nil {
 		return err
 	}
 	return b.add(ctx, &item{BatchResult: BatchResult{Submission: submission}})
@@ -112,7 +112,7 @@ func (b *Batch) Add(ctx context.Context, p *Payload) error {
 		return errors.New("payload must include state_hash or data.session")
 	}
 
-	proof, err := b.complete(ctx, p, b.Sender)
+	proof, err := b.signPayload(ctx, p, b.Sender)
 	if err != nil {
 		return err
 	}
@@ -134,9 +134,9 @@ func (b *Batch) Submit(ctx context.Context, p *Payload) error {
 	return err
 }
 
-// leaveChains settles the steps before a proof that is not in a chain. It may depend on them, and may change their
+// flushChains settles the steps before a proof that is not in a chain. It may depend on them, and may change their
 // sessions.
-func (b *Batch) leaveChains(ctx context.Context) (err error) {
+func (b *Batch) flushChains(ctx context.Context) (err error) {
 	if !b.SignOnly && (len(b.items) == 0 || b.items[0].step != nil) {
 		err = b.Flush(ctx)
 		clear(b.chains)
@@ -176,15 +176,15 @@ func (b *Batch) chainOf(session string) chain {
 // Flush sends the queued proofs and reports their results. If a step cannot be signed, Flush sends the preceding steps
 // and returns a [*BatchItemError], which matches [ErrOffline] if the step requires a tip and Region is nil.
 func (b *Batch) Flush(ctx context.Context) error {
-	for len(b.items) > 0 && b.broken == nil {
-		b.sign(ctx)
-		err := b.send(ctx)
+	for len(b.items) > 0 && b.fatalErr == nil {
+		b.signSteps(ctx)
+		err := b.sendSigned(ctx)
 		if err != nil {
 			b.items = slices.DeleteFunc(b.items, func(it *item) bool { return !it.done })
 		}
 
-		for len(b.items) > 0 && b.items[0].done && b.broken == nil {
-			b.broken = b.Report(b.items[0].BatchResult)
+		for len(b.items) > 0 && b.items[0].done && b.fatalErr == nil {
+			b.fatalErr = b.Report(b.items[0].BatchResult)
 			b.reported++
 			b.items = b.items[1:]
 		}
@@ -193,31 +193,31 @@ func (b *Batch) Flush(ctx context.Context) error {
 			if b.reported > 0 {
 				err = fmt.Errorf("after %d proofs were processed: %w", b.reported, err)
 			}
-			b.broken = fmt.Errorf("%w (signed envelopes are safe to resubmit: "+
+			b.fatalErr = fmt.Errorf("%w (signed envelopes are safe to resubmit: "+
 				"`bizra submit --sign-only` prints them)", err)
 		}
 	}
 
-	if b.broken == nil && b.failed != nil {
-		return b.failed
+	if b.fatalErr == nil && b.signErr != nil {
+		return b.signErr
 	}
-	return b.broken
+	return b.fatalErr
 }
 
-// sign signs the steps for which their chains have room. It drops the unsigned steps from the first one that cannot be
+// signSteps signs the steps for which their chains have room. It drops the unsigned steps from the first one that cannot be
 // signed.
-func (b *Batch) sign(ctx context.Context) {
+func (b *Batch) signSteps(ctx context.Context) {
 	b.items = slices.DeleteFunc(b.items, func(it *item) bool {
 		if it.Submission != nil || it.done {
 			return false
 		}
-		if b.failed != nil && it.number > b.failed.Number {
+		if b.signErr != nil && it.number > b.signErr.Number {
 			return true
 		}
 
 		err := b.signStep(ctx, it)
 		if err != nil {
-			b.failed = &BatchItemError{Number: it.number, Err: err}
+			b.signErr = &BatchItemError{Number: it.number, Err: err}
 		}
 		return err != nil
 	})
@@ -250,7 +250,7 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 
 	step := Step[*item]{ID: it, Payload: it.step}
 	if denied != nil {
-		if problem := denied.obstacle(it.step, steps.Ahead()); problem != nil {
+		if problem := denied.checkMisattributedResult(it.step, steps.Ahead()); problem != nil {
 			it.ProofResult = wire.ProofResult{Problem: problem}
 			it.done = true
 			return nil //nolint:nilerr // the problem is the result of this item, and the batch continues
@@ -260,8 +260,8 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 		}
 	}
 
-	sender := it.sender(b.Sender)
-	link, err := steps.Sign(step, func(p *Payload) (*Proof, error) { return b.complete(ctx, p, sender) })
+	sender := it.withCachedEffects(b.Sender)
+	link, err := steps.Sign(step, func(p *Payload) (*Proof, error) { return b.signPayload(ctx, p, sender) })
 	it.Submission = link.Submission
 
 	// With SignOnly no receipt comes, so the chain goes on as if the step were accepted.
@@ -271,40 +271,40 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 	return err
 }
 
-func (b *Batch) complete(ctx context.Context, p *Payload, sender Sender) (*Proof, error) {
+func (b *Batch) signPayload(ctx context.Context, p *Payload, sender Sender) (*Proof, error) {
 	// Guarded agents may run `bizra submit`, which knows no projects.
 	if p.Action == action.MemoryStore || p.Action == action.MemoryForget {
 		return nil, fmt.Errorf("%s cannot be signed here: use `bizra memory`, its agent tools, or an SDK", p.Action)
 	}
-	known, err := b.context(ctx)
+	known, err := b.signingContext(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return Complete(p, sender, known)
 }
 
-func (b *Batch) context(ctx context.Context) (Context, error) {
+func (b *Batch) signingContext(ctx context.Context) (Context, error) {
 	if b.Known != nil {
 		return *b.Known, nil
 	}
-	if b.read == nil {
-		read := b.Region.Context
+	if b.fetched == nil {
+		fetch := b.Region.Context
 		if client, isClient := b.Region.(*Client); isClient {
-			read = func(ctx context.Context) (Context, error) { return client.contextOf(ctx, b.Sender) }
+			fetch = func(ctx context.Context) (Context, error) { return client.signingContext(ctx, b.Sender) }
 		}
 
-		known, err := read(ctx)
+		known, err := fetch(ctx)
 		if err != nil {
 			return known, err
 		}
-		b.read = &known
+		b.fetched = &known
 	}
 
-	return *b.read, nil
+	return *b.fetched, nil
 }
 
-// send sends the signed items that are not done, and takes their results.
-func (b *Batch) send(ctx context.Context) error {
+// sendSigned sends the signed items that are not done, and takes their results.
+func (b *Batch) sendSigned(ctx context.Context) error {
 	var sent []*item
 	var lines [][]byte
 	for _, it := range b.items {
@@ -335,20 +335,20 @@ func (b *Batch) send(ctx context.Context) error {
 	}
 
 	for session, results := range bySession {
-		b.settle(session, results)
+		b.settleChain(session, results)
 	}
 	return nil
 }
 
-// settle finds the steps of a session whose results are not their own, and has them sent or signed again.
-func (b *Batch) settle(session string, results []wire.ProofResult) {
+// settleChain finds the steps of a session whose results are not their own, and has them sent or signed again.
+func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 	var undecided *wire.ProofResult // of the first step that the region did not decide
-	repeats := false                // an earlier step is sent or signed again
+	isRetrying := false             // an earlier step is sent or signed again
 
 	steps := b.chains[session]
 	for _, settled := range steps.Settle(results, time.Now()) {
 		it := settled.ID
-		mayUseNewPolicy := b.Known == nil && it.step.PolicyHash == nil && !it.cured
+		mayUseNewPolicy := b.Known == nil && it.step.PolicyHash == nil && !it.retriedPolicy
 
 		switch {
 		case settled.Status == Undecided && !settled.Follows:
@@ -361,7 +361,7 @@ func (b *Batch) settle(session string, results []wire.ProofResult) {
 		case settled.Status == Undecided && undecided.Problem != nil:
 			// The earlier step's problem explains more than this step's own refusal.
 			it.ProofResult = *undecided
-		case settled.Status == Dead && settled.Follows, settled.Status == Invalid && repeats:
+		case settled.Status == Dead && settled.Follows, settled.Status == Invalid && isRetrying:
 			// The parent made no node. Sign the step again, on the last accepted one. An invalid step waits for its
 			// turn too, because it has the result of the call before it.
 			it.Submission = nil
@@ -369,14 +369,14 @@ func (b *Batch) settle(session string, results []wire.ProofResult) {
 		case pci.CodeOf(settled.Err()) == pci.RejectPolicyMismatch && mayUseNewPolicy:
 			it.Submission = nil
 			it.done = false
-			it.cured = true
-			it.derived = false
-			b.read = nil
+			it.retriedPolicy = true
+			it.hasEffects = false
+			b.fetched = nil
 		}
 
-		repeats = repeats || !it.done
-		if !repeats {
-			b.noteResult(it, steps.Tip())
+		isRetrying = isRetrying || !it.done
+		if !isRetrying {
+			b.trackDenial(it, steps.Tip())
 		}
 	}
 }

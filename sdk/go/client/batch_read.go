@@ -36,11 +36,11 @@ func (e *BatchItemError) Unwrap() error { return e.Err }
 // If an item is valid JSON but cannot be submitted, the error is a [*BatchItemError], which may match [ErrNoProof],
 // [ErrNoKey], or [ErrOffline].
 func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int, offset int64)) error {
-	var unsent error
+	var flushBeforeReadErr error
 	flushThenRead := readerFunc(func(p []byte) (int, error) {
-		unsent = b.Flush(ctx)
-		if unsent != nil {
-			return 0, unsent
+		flushBeforeReadErr = b.Flush(ctx)
+		if flushBeforeReadErr != nil {
+			return 0, flushBeforeReadErr
 		}
 		return in.Read(p)
 	})
@@ -56,8 +56,8 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		}
 
 		switch {
-		case unsent != nil:
-			return unsent
+		case flushBeforeReadErr != nil:
+			return flushBeforeReadErr
 		case errors.Is(err, io.EOF) && itemNumber == 1 && !b.SignOnly:
 			return errors.New("input is empty: provide one JSON object per line")
 		case errors.Is(err, io.EOF):
@@ -71,7 +71,7 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		}
 
 		progress(itemNumber, dec.InputOffset())
-		if err := b.addText(ctx, bytes.TrimSpace(text)); err != nil {
+		if err := b.addJSON(ctx, bytes.TrimSpace(text)); err != nil {
 			if flushErr := b.Flush(ctx); flushErr != nil {
 				return flushErr
 			}
@@ -84,19 +84,19 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-func (b *Batch) addText(ctx context.Context, data []byte) error {
+func (b *Batch) addJSON(ctx context.Context, data []byte) error {
 	if data[0] != '{' {
 		return errors.New("not a JSON object: provide one object per line, not an array")
 	}
 
-	var form map[string]json.RawMessage
-	if err := json.Unmarshal(data, &form); err != nil {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(data, &fields); err != nil {
 		return err
 	}
-	if form["payload"] != nil || form["proof"] != nil { // signed, or signed with attachments
+	if fields["payload"] != nil || fields["proof"] != nil { // signed, or signed with attachments
 		return b.AddSigned(ctx, data)
 	}
-	if form["action"] == nil && form["session"] == nil {
+	if fields["action"] == nil && fields["session"] == nil {
 		return ErrNoProof
 	}
 

@@ -19,13 +19,13 @@ func callQueryValues(q wire.CallQuery) url.Values {
 	return query(
 		"agent", q.Agent, "person", q.Person, "verdict", q.Verdict, "effect", q.Effect, "by", q.By,
 		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
-		"since", moment(q.Since), "until", moment(q.Until),
-		"before", number(q.Before), "after", number(q.After), "limit", number(q.Limit),
+		"since", timeParam(q.Since), "until", timeParam(q.Until),
+		"before", numberParam(q.Before), "after", numberParam(q.After), "limit", numberParam(q.Limit),
 	)
 }
 
-// moment formats a time as a query parameter. The zero time gives "".
-func moment(t time.Time) string {
+// timeParam formats a time as a query parameter. The zero time gives "".
+func timeParam(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
@@ -73,14 +73,14 @@ func (c *Calls) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls
 // Counts returns call counts between since and until. The step must be a multiple of 5 minutes.
 func (c *Calls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	a, err := read[struct{ Counts []wire.CallCount }](ctx, c.client, "count calls",
-		c.inSteps("/v1/calls/counts", since, until, step))
+		c.timeSeriesRequest("/v1/calls/counts", since, until, step))
 	return a.Counts, err
 }
 
 // Scores returns average scores between since and until. The step must be a multiple of 5 minutes.
 func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
 	a, err := read[struct{ Scores []wire.AverageScores }](ctx, c.client, "get average scores",
-		c.inSteps("/v1/calls/scores", since, until, step))
+		c.timeSeriesRequest("/v1/calls/scores", since, until, step))
 	return a.Scores, err
 }
 
@@ -92,10 +92,10 @@ func (c *Calls) Models(ctx context.Context) (*wire.Models, error) {
 	})
 }
 
-func (c *Calls) inSteps(path string, since, until time.Time, step time.Duration) request {
+func (c *Calls) timeSeriesRequest(path string, since, until time.Time, step time.Duration) request {
 	return request{
 		path:  path,
-		query: query("since", moment(since), "until", moment(until), "step", step.String()),
+		query: query("since", timeParam(since), "until", timeParam(until), "step", step.String()),
 		token: c.token,
 	}
 }
@@ -104,8 +104,8 @@ type indexLagKey struct{}
 
 // indexLagHandler says what a request does with a response from an index that is behind.
 type indexLagHandler struct {
-	report func(wire.IndexLag)
-	waits  bool
+	report     func(wire.IndexLag)
+	shouldWait bool
 }
 
 // OnIndexLag returns a context in which requests call report if they are served from an index that lags behind the
@@ -119,46 +119,46 @@ func OnIndexLag(ctx context.Context, report func(wire.IndexLag)) context.Context
 // progress with the current lag. They fail with [ErrIndexBehind] if the context is done or the lag does not shrink for
 // a minute. AwaitIndex overrides an enclosing [OnIndexLag].
 func AwaitIndex(ctx context.Context, progress func(wire.IndexLag)) context.Context {
-	return context.WithValue(ctx, indexLagKey{}, indexLagHandler{report: progress, waits: true})
+	return context.WithValue(ctx, indexLagKey{}, indexLagHandler{report: progress, shouldWait: true})
 }
 
 // ErrIndexBehind means that the result is unknown, because the node's index has not caught up with its ledger.
 var ErrIndexBehind = errors.New("the node's index is behind its ledger")
 
 const (
-	indexPoll     = time.Second
-	indexStallMax = time.Minute
+	indexPollInterval = time.Second
+	indexStallMax     = time.Minute
 )
 
 // doIndexed is [Client.do] for a request that an index may answer. It follows [OnIndexLag] and [AwaitIndex].
-func (c *Client) doIndexed(ctx context.Context, r request) (*answer, error) {
-	handler, wanted := ctx.Value(indexLagKey{}).(indexLagHandler)
-	least := int64(math.MaxInt64)
+func (c *Client) doIndexed(ctx context.Context, r request) (*response, error) {
+	handler, hasHandler := ctx.Value(indexLagKey{}).(indexLagHandler)
+	smallestLag := int64(math.MaxInt64)
 	var shrankAt time.Time
 	for {
-		ans, err := c.do(ctx, r)
+		resp, err := c.do(ctx, r)
 		if err != nil {
 			return nil, err
 		}
 
-		lag, isBehind := indexLagOf(ans.header)
-		if !isBehind || !wanted {
-			return ans, nil
+		lag, isBehind := indexLagOf(resp.header)
+		if !isBehind || !hasHandler {
+			return resp, nil
 		}
 		handler.report(lag)
-		if !handler.waits {
-			return ans, nil
+		if !handler.shouldWait {
+			return resp, nil
 		}
 
-		if lag.Entries < least {
-			least = lag.Entries
+		if lag.Entries < smallestLag {
+			smallestLag = lag.Entries
 			shrankAt = time.Now()
 		}
 		if time.Since(shrankAt) >= indexStallMax {
 			return nil, fmt.Errorf("%w by %d entries and is not catching up: check the node's log, or try another node",
 				ErrIndexBehind, lag.Entries)
 		}
-		if err := periodic.Sleep(ctx, indexPoll); err != nil {
+		if err := periodic.Sleep(ctx, indexPollInterval); err != nil {
 			return nil, fmt.Errorf("%w by %d entries: %w", ErrIndexBehind, lag.Entries, err)
 		}
 	}

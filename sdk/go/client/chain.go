@@ -85,13 +85,13 @@ func NewChain[T any]() Chain[T] { return &stepChain[T]{} }
 // stepChain implements [Chain]. It is behind an interface because Go compiles the methods of a generic type again in
 // every package that can reach it, which would be every importer of this package.
 type stepChain[T any] struct {
-	tip      wire.Tip // latest node that the region is known to have
-	ahead    wire.Tip // node that the next step builds on
-	links    []Link[T]
-	sent     bool // the region may have seen the links, so nothing is signed until all are settled
-	outdated bool
-	halved   int  // how often the batch is halved
-	surprise bool // the present batch had an unexpected result
+	tip          wire.Tip // latest node that the region is known to have
+	ahead        wire.Tip // node that the next step builds on
+	links        []Link[T]
+	sent         bool // the region may have seen the links, so nothing is signed until all are settled
+	outdated     bool
+	halvings     int  // how often the batch is halved
+	mispredicted bool // the present batch had an unexpected result
 }
 
 // Step is a step for [Chain.Sign].
@@ -108,9 +108,9 @@ type Link[T any] struct {
 	ID         T
 	Submission []byte // the envelope and its attachments
 
-	digest, parent string // parent is "" for a session.open
-	signed         time.Time
-	denied         bool
+	digest, parent  string // parent is "" for a session.open
+	signedAt        time.Time
+	predictedDenied bool
 }
 
 // StepStatus describes the outcome of submitting an envelope.
@@ -130,8 +130,8 @@ const (
 	Invalid
 )
 
-func (f StepStatus) String() string {
-	return [...]string{"undecided", "recorded", "dead", "invalid"}[f]
+func (s StepStatus) String() string {
+	return [...]string{"undecided", "recorded", "dead", "invalid"}[s]
 }
 
 // Settlement is the status of a step's envelope, with the region's response.
@@ -144,7 +144,9 @@ type Settlement[T any] struct {
 	wire.ProofResult
 }
 
-func (c *stepChain[T]) Reset(tip wire.Tip) { *c = stepChain[T]{tip: tip, ahead: tip, halved: c.halved} }
+func (c *stepChain[T]) Reset(tip wire.Tip) {
+	*c = stepChain[T]{tip: tip, ahead: tip, halvings: c.halvings}
+}
 
 func (c *stepChain[T]) Tip() wire.Tip { return c.tip }
 
@@ -156,7 +158,7 @@ func (c *stepChain[T]) Available() int {
 	if c.sent || c.outdated {
 		return 0
 	}
-	return max(wire.BatchLinesMax>>c.halved-len(c.links), 0)
+	return max(wire.BatchLinesMax>>c.halvings-len(c.links), 0)
 }
 
 func (c *stepChain[T]) Pending() []Link[T] { return c.links }
@@ -166,7 +168,7 @@ func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Lin
 		return Link[T]{}, errors.New("sign step: the chain is full until its pending steps are settled")
 	}
 
-	p, state, err := c.place(s)
+	p, state, err := c.attachToChain(s)
 	if err != nil {
 		return Link[T]{}, err
 	}
@@ -176,8 +178,8 @@ func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Lin
 		return Link[T]{}, err
 	}
 
-	l := linkOf(s.ID, proof.Envelope, proof.Submission())
-	l.denied = s.Denied
+	l := newLink(s.ID, proof.Envelope, proof.Submission())
+	l.predictedDenied = s.Denied
 	if !s.Denied {
 		c.ahead = wire.Tip{Head: l.digest, State: state}
 	}
@@ -186,9 +188,9 @@ func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Lin
 	return l, nil
 }
 
-// place returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is
+// attachToChain returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is
 // unknown.
-func (c *stepChain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
+func (c *stepChain[T]) attachToChain(next Step[T]) (_ *Payload, state string, err error) {
 	payload := *next.Payload
 	switch {
 	case payload.Action == action.SessionOpen:
@@ -222,18 +224,18 @@ func (c *stepChain[T]) Restore(id T, submission []byte) error {
 		return fmt.Errorf("restore signed step: %w", err)
 	}
 
-	c.links = append(c.links, linkOf(id, env, submission))
+	c.links = append(c.links, newLink(id, env, submission))
 	c.sent = true
 	return nil
 }
 
-func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
+func newLink[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	digest := env.Digest()
 	l := Link[T]{
 		ID:         id,
 		Submission: submission,
 		digest:     hex.EncodeToString(digest[:]),
-		signed:     time.UnixMicro(env.TimestampMicros()),
+		signedAt:   time.UnixMicro(env.TimestampMicros()),
 	}
 	if env.Payload.Action != action.SessionOpen {
 		l.parent = env.Payload.StateHash
@@ -268,9 +270,9 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 		}
 
 		// A wrong prediction wastes the envelopes that were signed after it, so the next batch is smaller.
-		predictedAccepted := !link.denied
+		predictedAccepted := !link.predictedDenied
 		if status != Recorded || accepted != predictedAccepted {
-			c.surprise = true
+			c.mispredicted = true
 		}
 	}
 
@@ -298,7 +300,7 @@ func (c *stepChain[T]) statusInBatch(
 		// No copy of this envelope can be accepted any more, so it is safe to sign the step again.
 		return Dead, true
 	}
-	if !namesNoTip(result) {
+	if !isParentNotTip(result) {
 		return status, false
 	}
 	if parentInBatch {
@@ -326,17 +328,17 @@ func (c *stepChain[T]) advanceTip(link *Link[T], receipt *outcome.Receipt) {
 	}
 }
 
-// halvedMax leaves room for two steps, such as a call and the closing of its session.
-const halvedMax = 8
+// halvingsMax leaves room for two steps, such as a call and the closing of its session.
+const halvingsMax = 8
 
 func (c *stepChain[T]) endBatch() {
-	if c.surprise {
-		c.halved = min(c.halved+1, halvedMax)
+	if c.mispredicted {
+		c.halvings = min(c.halvings+1, halvingsMax)
 	} else {
-		c.halved = max(c.halved-1, 0)
+		c.halvings = max(c.halvings-1, 0)
 	}
 	c.ahead = c.tip
-	c.surprise = false
+	c.mispredicted = false
 }
 
 // futureMax is how long a chain waits for an envelope that a wrong clock has dated ahead. If the clock has been set
@@ -344,15 +346,15 @@ func (c *stepChain[T]) endBatch() {
 const futureMax = 10 * time.Minute
 
 // stepStatus returns the status of an envelope by its own result, as if its parent got an entry before the request.
-func (c *stepChain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time) StepStatus {
-	code, answered := codeOf(r)
+func (c *stepChain[T]) stepStatus(link *Link[T], result wire.ProofResult, now time.Time) StepStatus {
+	code, decided := codeOf(result)
 	switch {
-	case !answered, r.Receipt != nil && checkDigest(r.Receipt, l.digest) != nil:
+	case !decided, result.Receipt != nil && checkDigest(result.Receipt, link.digest) != nil:
 		return Undecided
-	case code == pci.RejectPolicyMismatch, code == pci.RejectStateMismatch && l.parent == "":
+	case code == pci.RejectPolicyMismatch, code == pci.RejectStateMismatch && link.parent == "":
 		c.outdated = true // a new envelope cures these refusals, so their entries do not record the step
 		return Dead
-	case r.Receipt != nil && r.Receipt.Index != nil:
+	case result.Receipt != nil && result.Receipt.Index != nil:
 		return Recorded
 	}
 
@@ -360,7 +362,7 @@ func (c *stepChain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time)
 	case pci.RejectStateMismatch, pci.RejectTimestampStale, pci.RejectNonceReplay:
 		return Dead
 	case pci.RejectTimestampFuture:
-		if l.signed.Sub(now) > futureMax {
+		if link.signedAt.Sub(now) > futureMax {
 			return Dead
 		}
 		return Undecided
@@ -373,18 +375,18 @@ func (c *stepChain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time)
 }
 
 // codeOf returns the reject code of a receipt or a problem, or false if no gate has decided.
-func codeOf(o wire.ProofResult) (pci.Code, bool) {
+func codeOf(result wire.ProofResult) (pci.Code, bool) {
 	switch {
-	case o.Receipt != nil:
-		return o.Receipt.Code, true
-	case o.Problem != nil && o.Problem.Code != nil:
-		return *o.Problem.Code, true
+	case result.Receipt != nil:
+		return result.Receipt.Code, true
+	case result.Problem != nil && result.Problem.Code != nil:
+		return *result.Problem.Code, true
 	}
 	return 0, false
 }
 
-// namesNoTip reports whether the region refused a step without an entry, because its parent was not a tip at that
+// isParentNotTip reports whether the region refused a step without an entry, because its parent was not a tip at that
 // moment.
-func namesNoTip(o wire.ProofResult) bool {
-	return o.Receipt != nil && o.Receipt.Code == pci.RejectStateMismatch && o.Receipt.Index == nil
+func isParentNotTip(result wire.ProofResult) bool {
+	return result.Receipt != nil && result.Receipt.Code == pci.RejectStateMismatch && result.Receipt.Index == nil
 }

@@ -28,7 +28,7 @@ import (
 
 const (
 	responseBytesMax  = wire.BatchLinesMax*(16<<10) + 64<<10 // largest response that a client reads
-	announcedBytesMax = 1 << 20                              // allocated before a response arrives
+	preallocBytesMax  = 1 << 20                              // allocated before a response arrives
 	problemTextMaxLen = 240
 	problemBytesMax   = 64 << 10 // problem document instead of a stream
 )
@@ -93,8 +93,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// where names the nodes in an error.
-func (c Config) where() string { return cmp.Or(c.Name, strings.Join(c.URLs, ", ")) }
+// describeNodes names the nodes in an error.
+func (c Config) describeNodes() string { return cmp.Or(c.Name, strings.Join(c.URLs, ", ")) }
 
 // isNodeURL reports whether a URL names a Unix socket or an HTTP server, and has no query or fragment.
 func isNodeURL(u *url.URL) bool {
@@ -138,13 +138,13 @@ func (c Config) validate() error {
 
 // Client sends requests to the nodes of one region. It is safe for concurrent use.
 type Client struct {
-	cfg   Config
-	nodes []endpoint
-	at    atomic.Uint32 // index of the node to try first
-	seen  generations
+	cfg         Config
+	nodes       []endpoint
+	preferred   atomic.Uint32 // index of the node to try first
+	generations generationTracker
 
-	mu      sync.Mutex // guards sharers
-	sharers map[*endpoint]*sharer
+	mu         sync.Mutex // guards sharers
+	coalescers map[*endpoint]*coalescer
 }
 
 // endpoint has the address of one node and an HTTP client that reaches it.
@@ -163,14 +163,14 @@ func New(cfg Config) (*Client, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	c := &Client{cfg: cfg, seen: generations{positions: cfg.Generation}}
+	c := &Client{cfg: cfg, generations: generationTracker{positions: cfg.Generation}}
 	for _, u := range cfg.URLs {
-		c.nodes = append(c.nodes, cfg.endpoint(u))
+		c.nodes = append(c.nodes, cfg.newEndpoint(u))
 	}
 	return c, nil
 }
 
-func (c Config) endpoint(node string) endpoint {
+func (c Config) newEndpoint(node string) endpoint {
 	dialer := net.Dialer{Timeout: 5 * time.Second}
 	t := &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
@@ -203,9 +203,9 @@ func (c *Client) WithToken(token string) *Client {
 	if token == "" {
 		return c
 	}
-	other := &Client{cfg: c.cfg, nodes: c.nodes, seen: generations{positions: c.Generation()}}
+	other := &Client{cfg: c.cfg, nodes: c.nodes, generations: generationTracker{positions: c.Generation()}}
 	other.cfg.Token = token
-	other.at.Store(c.at.Load())
+	other.preferred.Store(c.preferred.Load())
 	return other
 }
 
@@ -216,34 +216,34 @@ func (c *Client) Close() {
 	}
 }
 
-// current returns the node to try first. Call skip if it fails, so that later requests go to the next one.
-func (c *Client) current() (node *endpoint, skip func()) {
-	at := c.at.Load()
-	next := (at + 1) % uint32(len(c.nodes)) //nolint:gosec // nobody lists 2^32 nodes
-	return &c.nodes[at], func() { c.at.CompareAndSwap(at, next) }
+// currentNode returns the node to try first. Call skip if it fails, so that later requests go to the next one.
+func (c *Client) currentNode() (node *endpoint, skip func()) {
+	index := c.preferred.Load()
+	next := (index + 1) % uint32(len(c.nodes)) //nolint:gosec // nobody lists 2^32 nodes
+	return &c.nodes[index], func() { c.preferred.CompareAndSwap(index, next) }
 }
 
 // backoff returns the pause before a retry. earlier is the number of pauses so far.
-func (c *Client) backoff(earlier int) time.Duration {
-	limit := periodic.Backoff(c.cfg.BackoffMin, c.cfg.BackoffMax, earlier+1)
+func (c *Client) backoff(retries int) time.Duration {
+	limit := periodic.Backoff(c.cfg.BackoffMin, c.cfg.BackoffMax, retries+1)
 	return limit/2 + rand.N(limit/2+1) //nolint:gosec // jitter is no secret
 }
 
 type request struct {
-	method      string // "" means GET
-	path        string
-	query       url.Values
-	contentType string
-	accept      string
-	body        []byte
-	token       string // reader token; may be ""
-	bytesMax    int64  // limit for the response; 0 means responseBytesMax
-	tile        bool
-	packed      bool // the response may have packed receipts
-	shared      bool // the body is one proof, which may travel with those of other calls
+	method        string // "" means GET
+	path          string
+	query         url.Values
+	contentType   string
+	accept        string
+	body          []byte
+	token         string // reader token; may be ""
+	bytesMax      int64  // limit for the response; 0 means responseBytesMax
+	isTile        bool
+	acceptsPacked bool // the response may have packed receipts
+	canShare      bool // the body is one proof, which may travel with those of other calls
 }
 
-type answer struct {
+type response struct {
 	status int
 	header http.Header
 	body   []byte
@@ -253,33 +253,33 @@ type answer struct {
 
 // do sends a request until it gets a final response. It tries the next node after each failure, and pauses after the
 // last one.
-func (c *Client) do(ctx context.Context, req request) (*answer, error) {
+func (c *Client) do(ctx context.Context, req request) (*response, error) {
 	req.method = cmp.Or(req.method, http.MethodGet)
-	began := time.Now()
+	start := time.Now()
 	for attempts := 1; ; attempts++ {
-		node, skip := c.current()
+		node, skip := c.currentNode()
 
-		var ans *answer
+		var resp *response
 		var failure error
-		if req.shared {
-			ans, failure = c.sharerFor(node).attempt(ctx, req)
+		if req.canShare {
+			resp, failure = c.coalescerFor(node).attempt(ctx, req)
 
 			// Another call's proof may have caused a failure, so a retry goes alone. But an overloaded node should not
 			// get more requests than before.
-			req.shared = failure == nil && ans.status == http.StatusTooManyRequests
+			req.canShare = failure == nil && resp.status == http.StatusTooManyRequests
 		} else {
-			ans, failure = c.attempt(ctx, node, req)
+			resp, failure = c.attempt(ctx, node, req)
 		}
 
-		var asked time.Duration
+		var retryAfter time.Duration
 		retriesMax := c.cfg.RetriesMax
 		if failure == nil {
-			p := ans.problem()
-			if p == nil || !p.Temporary() || ans.receipt() != nil { // a refusal is final
-				return ans, nil
+			p := resp.problem()
+			if p == nil || !p.Temporary() || resp.receipt() != nil { // a refusal is final
+				return resp, nil
 			}
 			failure = p
-			asked = wire.RetryAfter(ans.header.Get("Retry-After"), time.Now())
+			retryAfter = wire.RetryAfter(resp.header.Get("Retry-After"), time.Now())
 
 			// A node that cannot read its archive or its attachments needs an operator, and a read replica never gets
 			// attachments. So only the other nodes are worth a try.
@@ -290,13 +290,13 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 
 		if ctx.Err() == nil {
 			skip()
-			pause := c.pauseAfter(attempts, asked)
-			isLate := c.cfg.RetryFor > 0 && time.Since(began)+pause >= c.cfg.RetryFor
-			if attempts > retriesMax || asked > c.cfg.RetryAfterMax || isLate {
+			pause := c.retryDelay(attempts, retryAfter)
+			isLate := c.cfg.RetryFor > 0 && time.Since(start)+pause >= c.cfg.RetryFor
+			if attempts > retriesMax || retryAfter > c.cfg.RetryAfterMax || isLate {
 				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w",
-					req.method, req.path, c.cfg.where(), attempts, failure)
+					req.method, req.path, c.cfg.describeNodes(), attempts, failure)
 			}
-			c.pause(ctx, pause, failure)
+			c.sleepBeforeRetry(ctx, pause, failure)
 		}
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last response: %w)",
@@ -305,20 +305,20 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 	}
 }
 
-// pauseAfter returns 0 until every node has had its attempt, and then at least as long as the last one asked.
-func (c *Client) pauseAfter(attempts int, asked time.Duration) time.Duration {
+// retryDelay returns 0 until every node has had its attempt, and then at least as long as the last one asked.
+func (c *Client) retryDelay(attempts int, retryAfter time.Duration) time.Duration {
 	if attempts%len(c.nodes) != 0 {
 		return 0
 	}
 
 	rounds := attempts / len(c.nodes)
-	return max(asked, c.backoff(rounds-1))
+	return max(retryAfter, c.backoff(rounds-1))
 }
 
-func (c *Client) pause(ctx context.Context, length time.Duration, why error) {
-	if length > 0 {
-		c.cfg.OnPause(why, length)
-		_ = periodic.Sleep(ctx, length) // the caller checks the context
+func (c *Client) sleepBeforeRetry(ctx context.Context, delay time.Duration, cause error) {
+	if delay > 0 {
+		c.cfg.OnPause(cause, delay)
+		_ = periodic.Sleep(ctx, delay) // the caller checks the context
 	}
 }
 
@@ -338,7 +338,7 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	if r.contentType != "" {
 		req.Header.Set("Content-Type", r.contentType)
 	}
-	if r.packed {
+	if r.acceptsPacked {
 		req.Header.Set(wire.HeaderPrefer, wire.PreferPacked)
 	}
 	if r.accept != "" {
@@ -349,18 +349,18 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	}
 
 	res, err := node.http.Do(req)
-	failed, isURLError := errors.AsType[*url.Error](err)
+	urlErr, isURLError := errors.AsType[*url.Error](err)
 	switch {
 	case isURLError && node.base == socketBase:
-		err = failed.Err // it names the socket's path instead of the artificial URL
+		err = urlErr.Err // it names the socket's path instead of the artificial URL
 	case isURLError && c.cfg.Name != "":
-		failed.URL = req.URL.Path // the host is made up
+		urlErr.URL = req.URL.Path // the host is made up
 	}
 	return res, err
 }
 
 // attempt sends a request once, and reads the whole response. No HTTP status counts as an error here.
-func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*answer, error) {
+func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*response, error) {
 	ctx, cancel := progress.WithTimeout(parent, c.cfg.AttemptTimeout)
 	defer cancel()
 
@@ -372,8 +372,8 @@ func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*an
 	defer res.Body.Close()
 
 	limit := cmp.Or(r.bytesMax, responseBytesMax)
-	announced := min(max(res.ContentLength, 0), announcedBytesMax)
-	body := bytes.NewBuffer(make([]byte, 0, announced+bytes.MinRead))
+	prealloc := min(max(res.ContentLength, 0), preallocBytesMax)
+	body := bytes.NewBuffer(make([]byte, 0, prealloc+bytes.MinRead))
 	_, err = body.ReadFrom(io.LimitReader(ctx.Reader(res.Body), limit+1))
 	text := body.Bytes()
 	if err != nil {
@@ -382,59 +382,59 @@ func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*an
 	if int64(len(text)) > limit {
 		return nil, fmt.Errorf("response from %s exceeds the limit of %d bytes", node.base, limit)
 	}
-	return &answer{status: res.StatusCode, header: res.Header, body: text}, nil
+	return &response{status: res.StatusCode, header: res.Header, body: text}, nil
 }
 
-func (a *answer) media() string {
-	m, _, _ := mime.ParseMediaType(a.header.Get("Content-Type")) // "" if the type is not valid
+func (r *response) mediaType() string {
+	m, _, _ := mime.ParseMediaType(r.header.Get("Content-Type")) // "" if the type is not valid
 	return m
 }
 
-// expect returns an error if the response is a problem, or has another media type. "" accepts every type.
-func (a *answer) expect(media string) error {
-	if p := a.problem(); p != nil {
+// checkMediaType returns an error if the response is a problem, or has another media type. "" accepts every type.
+func (r *response) checkMediaType(media string) error {
+	if p := r.problem(); p != nil {
 		return p
 	}
-	if media != "" && a.media() != media {
+	if media != "" && r.mediaType() != media {
 		return fmt.Errorf("unexpected content type %q, expected %s: is this the address of a bizra node?",
-			a.header.Get("Content-Type"), media)
+			r.header.Get("Content-Type"), media)
 	}
 	return nil
 }
 
 // receipt returns the receipt in the response, or nil.
-func (a *answer) receipt() *outcome.Receipt {
-	if a.decoded.Receipt != nil || a.media() != wire.MediaJSON {
-		return a.decoded.Receipt
+func (r *response) receipt() *outcome.Receipt {
+	if r.decoded.Receipt != nil || r.mediaType() != wire.MediaJSON {
+		return r.decoded.Receipt
 	}
 
 	var result wire.ProofResult
-	if result.UnmarshalJSON(a.body) == nil {
-		a.decoded.Receipt = result.Receipt
+	if result.UnmarshalJSON(r.body) == nil {
+		r.decoded.Receipt = result.Receipt
 	}
-	return a.decoded.Receipt
+	return r.decoded.Receipt
 }
 
 // problem returns nil for a success. It makes a problem of other errors too, for example those of a proxy.
-func (a *answer) problem() *wire.Problem {
-	if a.status >= 200 && a.status < 300 {
-		return a.decoded.Problem
+func (r *response) problem() *wire.Problem {
+	if r.status >= 200 && r.status < 300 {
+		return r.decoded.Problem
 	}
-	if a.media() == wire.MediaProblem {
+	if r.mediaType() == wire.MediaProblem {
 		var p wire.Problem
-		if err := json.Unmarshal(a.body, &p); err == nil {
-			p.Status = a.status
+		if err := json.Unmarshal(r.body, &p); err == nil {
+			p.Status = r.status
 			return &p
 		}
 	}
 
-	excerpt := string(a.body[:min(len(a.body), problemTextMaxLen)])
+	excerpt := string(r.body[:min(len(r.body), problemTextMaxLen)])
 	detail := strings.ToValidUTF8(strings.Join(strings.Fields(excerpt), " "), "\ufffd")
-	if a.status >= 300 && a.status < 400 {
-		location := a.header.Get("Location")
+	if r.status >= 300 && r.status < 400 {
+		location := r.header.Get("Location")
 		detail = "unexpected redirect to " + location + ": use the node's direct URL"
 	}
-	return &wire.Problem{Type: "about:blank", Title: http.StatusText(a.status), Status: a.status, Detail: detail}
+	return &wire.Problem{Type: "about:blank", Title: http.StatusText(r.status), Status: r.status, Detail: detail}
 }
 
 // escape returns a text as a path segment. It also escapes "." and "..", which a server would take for directories.

@@ -26,7 +26,7 @@ const statusJSON = `{"node":"a-1","a field of a later version":1}`
 func statusResponse() *http.Response { return newResponse(200, wire.MediaJSON, statusJSON) }
 
 func TestClient_Retries(t *testing.T) {
-	type answers = []func() (*http.Response, error)
+	type responses = []func() (*http.Response, error)
 	give := func(r func() *http.Response) func() (*http.Response, error) {
 		return func() (*http.Response, error) { return r(), nil }
 	}
@@ -41,68 +41,68 @@ func TestClient_Retries(t *testing.T) {
 	})
 
 	cases := map[string]struct {
-		answers  answers
-		attempts int
-		least    time.Duration // waited
-		most     time.Duration
-		err      string
+		responses responses
+		attempts  int
+		least     time.Duration // waited
+		most      time.Duration
+		err       string
 	}{
-		"at once": {answers{give(statusResponse)}, 1, 0, 0, ""},
+		"at once": {responses{give(statusResponse)}, 1, 0, 0, ""},
 		"refused twice": {
-			answers{refused, refused, give(statusResponse)},
+			responses{refused, refused, give(statusResponse)},
 			3,
 			150 * time.Millisecond,
 			300 * time.Millisecond,
 			"",
 		},
-		"cut off": {answers{cut, give(statusResponse)}, 2, 50 * time.Millisecond, 100 * time.Millisecond, ""},
+		"cut off": {responses{cut, give(statusResponse)}, 2, 50 * time.Millisecond, 100 * time.Millisecond, ""},
 		"no leader": {
-			answers{status(503, "Retry-After", "2"), give(statusResponse)},
+			responses{status(503, "Retry-After", "2"), give(statusResponse)},
 			2,
 			2 * time.Second,
 			2 * time.Second,
 			"",
 		},
 		"overloaded": {
-			answers{status(429, "Retry-After", "1"), status(429), give(statusResponse)},
+			responses{status(429, "Retry-After", "1"), status(429), give(statusResponse)},
 			3,
 			1100 * time.Millisecond,
 			1200 * time.Millisecond,
 			"",
 		},
 		"a proxy's 502": {
-			answers{give(func() *http.Response { return newResponse(502, "text/html", "<p>bad") }), give(statusResponse)},
+			responses{give(func() *http.Response { return newResponse(502, "text/html", "<p>bad") }), give(statusResponse)},
 			2,
 			50 * time.Millisecond,
 			100 * time.Millisecond,
 			"",
 		},
-		"asked to wait long": {answers{status(503, "Retry-After", "3600")}, 1, 0, 0, "no decision"},
+		"asked to wait long": {responses{status(503, "Retry-After", "3600")}, 1, 0, 0, "no decision"},
 		"never": {
-			answers{refused},
+			responses{refused},
 			4,
 			350 * time.Millisecond,
 			700 * time.Millisecond,
 			"connection refused",
 		},
-		"a decision":           {answers{status(404)}, 1, 0, 0, "d (HTTP 404)"},
-		"an error of the node": {answers{status(500)}, 1, 0, 0, "HTTP 500"},
+		"a decision":           {responses{status(404)}, 1, 0, 0, "d (HTTP 404)"},
+		"an error of the node": {responses{status(500)}, 1, 0, 0, "HTTP 500"},
 		"not a node": {
-			answers{give(func() *http.Response { return newResponse(200, "text/html", "<html>") })},
+			responses{give(func() *http.Response { return newResponse(200, "text/html", "<html>") })},
 			1,
 			0,
 			0,
 			"is this the address of a bizra node?",
 		},
 		"a redirect": {
-			answers{give(func() *http.Response { return newResponse(301, "text/html", "", "Location", "https://x/") })},
+			responses{give(func() *http.Response { return newResponse(301, "text/html", "", "Location", "https://x/") })},
 			1,
 			0,
 			0,
 			"redirect to https://x/",
 		},
-		"an endless answer": {
-			answers{give(func() *http.Response { r := statusResponse(); r.Body = io.NopCloser(endlessReader{}); return r })},
+		"an endless response": {
+			responses{give(func() *http.Response { r := statusResponse(); r.Body = io.NopCloser(endlessReader{}); return r })},
 			4,
 			0,
 			time.Second,
@@ -114,7 +114,7 @@ func TestClient_Retries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &fakeTransport{reply: func(n int, _ *http.Request, _ string) (*http.Response, error) {
-					return c.answers[min(n, len(c.answers)-1)]()
+					return c.responses[min(n, len(c.responses)-1)]()
 				}}
 				cl := newClient(t, s, client.Config{RetriesMax: 3})
 				st, err := cl.Status(t.Context())

@@ -162,13 +162,13 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 
 	payload, err := payload.WithEffects(sender, known)
 	if err == nil {
-		payload, err = payload.withFolders(sender)
+		payload, err = payload.withDirectories(sender)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	payload, attachments, err := payload.detach(sender.Attachments)
+	payload, attachments, err := payload.detachFreeText(sender.Attachments)
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	if opens {
 		draft.StateHash = known.Document
 	}
-	if (opens || !payload.BuildsOnHead()) && known.Region != "" && !payload.has("region") {
+	if (opens || !payload.BuildsOnHead()) && known.Region != "" && !payload.hasField("region") {
 		if draft.Data, err = withField(payload.Data, "region", known.Region); err != nil {
 			return nil, fmt.Errorf("complete payload: %w", err)
 		}
@@ -212,7 +212,7 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	return &Proof{env, attachments}, nil
 }
 
-func (p *Payload) has(field string) bool {
+func (p *Payload) hasField(field string) bool {
 	_, has := p.Data.Get(field)
 	return has
 }
@@ -230,7 +230,7 @@ func withField(object pci.Value, name string, value any) (pci.Value, error) {
 // session but has no state_hash uses the session's only tip. If the session does not exist, a tool call opens it, and
 // any other step fails with an error matching [wire.ErrNotFound].
 func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
-	known, err := c.contextOf(ctx, s)
+	known, err := c.signingContext(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -318,11 +318,11 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 	return policy.Context()
 }
 
-// contextOf is [Client.Context] for a sender, whose key proves the right to read the constitution.
-func (c *Client) contextOf(ctx context.Context, sender Sender) (Context, error) {
+// signingContext is [Client.Context] for a sender, whose key proves the right to read the constitution.
+func (c *Client) signingContext(ctx context.Context, sender Sender) (Context, error) {
 	policy, err := c.Policy(ctx)
 	if err == nil && len(policy.Constitution) == 0 && sender.Key != nil {
-		policy, err = c.policyWithKeys(ctx, policy, sender.Key)
+		policy, err = c.readPolicyWithKeys(ctx, policy, sender.Key)
 	}
 	if err != nil {
 		return Context{}, err
@@ -345,8 +345,8 @@ var ErrNoEffects = errors.New("the call has a private command but no effects: se
 // input has a command or cmd field and Sender.Effects is nil.
 func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 	// A call that names its own directories may run on another machine, about which this disk says nothing.
-	leftToRegion := (sender.Effects == nil || p.has("folders")) && sender.Attachments != AttachmentsNone
-	if leftToRegion || !p.IsCall() || p.has("effects") {
+	leftToRegion := (sender.Effects == nil || p.hasField("folders")) && sender.Attachments != AttachmentsNone
+	if leftToRegion || !p.IsCall() || p.hasField("effects") {
 		return p, nil
 	}
 

@@ -14,8 +14,8 @@ import (
 // A step reports the result of the call before it in the input. After a denial, it builds on an earlier call instead,
 // whose result was in the denied step. This file keeps each result with its own call.
 
-// denial sums up the steps of a session that were not accepted, since the last one that was.
-type denial struct {
+// denialRun sums up the steps of a session that were not accepted, since the last one that was.
+type denialRun struct {
 	parent   string         // head that they built on; "" if the session is not open
 	previous session.Result // that they reported for the parent
 	tier     string         // that they chose
@@ -23,7 +23,7 @@ type denial struct {
 }
 
 // add notes one more step. It leaves out invalid values, for which all later steps would be rejected too.
-func (d *denial) add(step *Payload) {
+func (d *denialRun) add(step *Payload) {
 	previous := session.Result(step.Data.At("previous").String())
 	if !d.hasCall && (previous == session.ResultDone || previous == session.ResultFailed) {
 		d.previous = previous
@@ -37,8 +37,8 @@ func (d *denial) add(step *Payload) {
 	d.hasCall = d.hasCall || step.IsCall()
 }
 
-// obstacle returns a problem if a step's target is the denied call's result, which the call at the tip would get.
-func (d *denial) obstacle(step *Payload, tip wire.Tip) *wire.Problem {
+// checkMisattributedResult returns a problem if a step's target is the denied call's result, which the call at the tip would get.
+func (d *denialRun) checkMisattributedResult(step *Payload, tip wire.Tip) *wire.Problem {
 	to, _ := session.ParseState(step.Data.At("to").String())
 	isResult := slices.Contains([]session.State{session.Validated, session.Committed, session.Failed}, to)
 	if !d.hasCall || !isResult || tip.State != session.Computing.String() {
@@ -54,7 +54,7 @@ func (d *denial) obstacle(step *Payload, tip wire.Tip) *wire.Problem {
 }
 
 // rebase returns a step as it must be signed on the tip.
-func (d *denial) rebase(step *Payload, tip wire.Tip) (_ *Payload, err error) {
+func (d *denialRun) rebase(step *Payload, tip wire.Tip) (_ *Payload, err error) {
 	if step.Action != action.SessionTransition {
 		return step, nil
 	}
@@ -79,8 +79,8 @@ func (d *denial) rebase(step *Payload, tip wire.Tip) (_ *Payload, err error) {
 	return &rebased, err
 }
 
-// noteResult updates the denial of a session with the final result of a step. tip is the chain's current tip.
-func (b *Batch) noteResult(it *item, tip wire.Tip) {
+// trackDenial updates the denial of a session with the final result of a step. tip is the chain's current tip.
+func (b *Batch) trackDenial(it *item, tip wire.Tip) {
 	id := it.step.Session()
 	if it.Receipt != nil && it.Receipt.Accepted() {
 		delete(b.denials, id)
@@ -88,10 +88,10 @@ func (b *Batch) noteResult(it *item, tip wire.Tip) {
 	}
 
 	if b.denials == nil {
-		b.denials = map[string]*denial{}
+		b.denials = map[string]*denialRun{}
 	}
 	if b.denials[id] == nil {
-		b.denials[id] = &denial{parent: tip.Head}
+		b.denials[id] = &denialRun{parent: tip.Head}
 	}
 	b.denials[id].add(it.step)
 }

@@ -16,8 +16,8 @@ type Directories struct {
 }
 
 // Fields returns the object in data.folders.
-func (f Directories) Fields() map[string]any {
-	return map[string]any{"dir": f.Dir, "project": f.Project, "home": f.Home}
+func (d Directories) Fields() map[string]any {
+	return map[string]any{"dir": d.Dir, "project": d.Project, "home": d.Home}
 }
 
 // WorkingDirectories returns the directories of the current process, or the zero value if it has no working directory
@@ -42,11 +42,11 @@ func projectOf(dir, home string) string {
 	return dir
 }
 
-// withFolders adds the sender's directories to a call whose whole input the region will receive. A region refuses a
+// withDirectories adds the sender's directories to a call whose whole input the region will receive. A region refuses a
 // call that has a digest of directories but lacks an attachment.
-func (p *Payload) withFolders(sender Sender) (*Payload, error) {
-	folders := sender.Directories
-	if folders == (Directories{}) || sender.Attachments == AttachmentsNone || !p.IsCall() {
+func (p *Payload) withDirectories(sender Sender) (*Payload, error) {
+	dirs := sender.Directories
+	if dirs == (Directories{}) || sender.Attachments == AttachmentsNone || !p.IsCall() {
 		return p, nil
 	}
 
@@ -54,5 +54,5 @@ func (p *Payload) withFolders(sender Sender) (*Payload, error) {
 	if !hasInput || len(attachment.DigestsIn(input)) > 0 {
 		return p, nil
 	}
-	return p.With("folders", folders.Fields())
+	return p.With("folders", dirs.Fields())
 }

@@ -12,9 +12,9 @@ import (
 // set.
 func (c *Client) Entries(ctx context.Context, q wire.EntryQuery, token string) (*wire.Entries, error) {
 	values := query(
-		"since", moment(q.Since), "until", moment(q.Until), "from", number(q.From), "before", number(q.Before),
+		"since", timeParam(q.Since), "until", timeParam(q.Until), "from", numberParam(q.From), "before", numberParam(q.Before),
 		"outcome", q.Outcome, "gate", string(q.Gate), "agent", q.Agent, "action", q.Action, "session", q.Session,
-		"search", q.Search, "limit", number(q.Limit),
+		"search", q.Search, "limit", numberParam(q.Limit),
 	)
 	if q.OldestFirst {
 		values.Set("order", "oldest")
@@ -35,7 +35,7 @@ func (c *Client) Entry(ctx context.Context, id, token string) (*wire.Entry, erro
 // GateCounts counts the proofs between since and until, grouped by the gate that denied them. The step must be a
 // multiple of 5 minutes.
 func (c *Client) GateCounts(ctx context.Context, since, until time.Time, step time.Duration) (*wire.GateCounts, error) {
-	req := c.Calls("").inSteps("/v1/entries/counts", since, until, step)
+	req := c.Calls("").timeSeriesRequest("/v1/entries/counts", since, until, step)
 	return read[wire.GateCounts](ctx, c, "count proofs", req)
 }
 
@@ -44,7 +44,7 @@ func (c *Client) GateCounts(ctx context.Context, since, until time.Time, step ti
 func (c *Client) ActiveSessions(ctx context.Context, id string, before int64, limit int) (*wire.ActiveSessions, error) {
 	return read[wire.ActiveSessions](ctx, c, "list active sessions", request{
 		path:  "/v1/entries/sessions",
-		query: query("session", id, "before", number(before), "limit", number(limit)),
+		query: query("session", id, "before", numberParam(before), "limit", numberParam(limit)),
 	})
 }
 
@@ -53,6 +53,6 @@ func (c *Client) ActiveSessions(ctx context.Context, id string, before int64, li
 func (c *Client) Trace(ctx context.Context, id string, before int64) (*wire.Trace, error) {
 	return read[wire.Trace](ctx, c, "read the trace of session "+id, request{
 		path:  "/v1/sessions/" + escape(id) + "/trace",
-		query: query("before", number(before)),
+		query: query("before", numberParam(before)),
 	})
 }

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// eventSilence is the time without a message after which a stream counts as broken.
-	eventSilence  = 3 * wire.HeartbeatInterval
-	eventBytesMax = 256 << 10 // all lines of an event together
+	// eventIdleTimeout is the time without a message after which a stream counts as broken.
+	eventIdleTimeout = 3 * wire.HeartbeatInterval
+	eventBytesMax    = 256 << 10 // all lines of an event together
 )
 
 // Event is an event in a node's stream. Kind determines which of the last five fields is set.
@@ -82,8 +82,8 @@ type EventsFrom struct {
 	Kinds []string
 }
 
-// errEvents ends one stream. The client then connects to the next node.
-var errEvents = errors.New("event stream ended")
+// errStreamEnded ends one stream. The client then connects to the next node.
+var errStreamEnded = errors.New("event stream ended")
 
 // Events returns an iterator that streams events until ctx is done or the caller stops iterating. Each receipt is
 // delivered exactly once, in ledger order. If the stream is interrupted, the client resumes it on the next node. If the
@@ -98,8 +98,8 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 			from.Generation = cmp.Or(from.Generation, c.Generation())
 		}
 		for failures := 0; ; failures++ {
-			node, skip := c.current()
-			moved, err := c.stream(ctx, node, &from, func(e Event) bool { return yield(e, nil) })
+			node, skip := c.currentNode()
+			progressed, err := c.readStream(ctx, node, &from, func(e Event) bool { return yield(e, nil) })
 			if err == nil {
 				return
 			}
@@ -107,14 +107,14 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 				yield(Event{}, fmt.Errorf("events: %w", context.Cause(ctx)))
 				return
 			}
-			if moved {
+			if progressed {
 				failures = 0
 			}
 
-			problem, answered := errors.AsType[*wire.Problem](err)
-			permanent := answered && !problem.Temporary()
+			problem, isProblem := errors.AsType[*wire.Problem](err)
+			permanent := isProblem && !problem.Temporary()
 			if permanent || failures >= c.cfg.RetriesMax {
-				yield(Event{}, fmt.Errorf("events from %s: %w", c.cfg.where(), err))
+				yield(Event{}, fmt.Errorf("events from %s: %w", c.cfg.describeNodes(), err))
 				return
 			}
 
@@ -124,17 +124,17 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 	}
 }
 
-// stream reads the events of one node, and advances from. moved reports whether any event came. The error is nil only
+// readStream reads the events of one node, and advances from. moved reports whether any event came. The error is nil only
 // if take returned false.
-func (c *Client) stream(
-	ctx context.Context, node *endpoint, from *EventsFrom, take func(Event) bool,
-) (moved bool, err error) {
+func (c *Client) readStream(
+	ctx context.Context, node *endpoint, from *EventsFrom, yield func(Event) bool,
+) (progressed bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	silent := time.AfterFunc(eventSilence, func() {
-		cancel(fmt.Errorf("%w: nothing received for %v", errEvents, eventSilence))
+	idleTimer := time.AfterFunc(eventIdleTimeout, func() {
+		cancel(fmt.Errorf("%w: nothing received for %v", errStreamEnded, eventIdleTimeout))
 	})
 	defer cancel(nil)
-	defer silent.Stop()
+	defer idleTimer.Stop()
 
 	q := query("kinds", strings.Join(from.Kinds, ","), wire.GenerationParam, from.Generation)
 	if from.Index != nil {
@@ -148,47 +148,47 @@ func (c *Client) stream(
 	}
 	defer res.Body.Close()
 
-	ans := &answer{status: res.StatusCode, header: res.Header}
-	if ans.expect(wire.MediaEvents) != nil {
+	resp := &response{status: res.StatusCode, header: res.Header}
+	if resp.checkMediaType(wire.MediaEvents) != nil {
 		// The response is no stream. Its body may say why.
-		ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
-		return false, cmp.Or(err, ans.expect(wire.MediaEvents))
+		resp.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
+		return false, cmp.Or(err, resp.checkMediaType(wire.MediaEvents))
 	}
 
 	from.Generation = cmp.Or(from.Generation, res.Header.Get(wire.HeaderGeneration))
-	body := &watchedReader{body: res.Body, silent: silent}
+	body := &idleResetReader{body: res.Body, idleTimer: idleTimer}
 	for raw, err := range sse.Read(body, &sse.ReadConfig{MaxEventSize: eventBytesMax}) {
 		if errors.Is(err, bufio.ErrTooLong) {
-			return moved, fmt.Errorf("event exceeds the limit of %d bytes", eventBytesMax)
+			return progressed, fmt.Errorf("event exceeds the limit of %d bytes", eventBytesMax)
 		}
 		if err != nil {
-			return moved, errors.Join(errEvents, err, context.Cause(ctx))
+			return progressed, errors.Join(errStreamEnded, err, context.Cause(ctx))
 		}
 
 		event, known, err := decodeEvent(raw, from)
 		if err != nil {
-			return moved, err
+			return progressed, err
 		}
 
-		moved = moved || raw.Data != ""
-		if known && !take(event) {
+		progressed = progressed || raw.Data != ""
+		if known && !yield(event) {
 			return true, nil
 		}
 	}
 
-	return moved, errors.Join(errEvents, context.Cause(ctx))
+	return progressed, errors.Join(errStreamEnded, context.Cause(ctx))
 }
 
-// watchedReader restarts a timer whenever bytes arrive. A node's heartbeats are comments, which [sse.Read] skips.
-type watchedReader struct {
-	body   io.Reader
-	silent *time.Timer
+// idleResetReader restarts a timer whenever bytes arrive. A node's heartbeats are comments, which [sse.Read] skips.
+type idleResetReader struct {
+	body      io.Reader
+	idleTimer *time.Timer
 }
 
-func (r *watchedReader) Read(p []byte) (int, error) {
+func (r *idleResetReader) Read(p []byte) (int, error) {
 	n, err := r.body.Read(p)
 	if n > 0 {
-		r.silent.Reset(eventSilence)
+		r.idleTimer.Reset(eventIdleTimeout)
 	}
 	return n, err
 }
@@ -216,19 +216,19 @@ func (e *Event) fieldForKind() any {
 func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err error) {
 	digits, _, _ := strings.Cut(raw.LastEventID, "@")
 	index, err := strconv.ParseInt(digits, 10, 64)
-	numbered := err == nil && index >= 0
-	if raw.Data == "" && numbered && from.Index == nil {
+	hasIndex := err == nil && index >= 0
+	if raw.Data == "" && hasIndex && from.Index == nil {
 		// An id without data says where the stream begins.
 		from.Index = new(index + 1)
 	}
 
 	event.Kind = raw.Type
-	into := event.fieldForKind()
-	if into == nil || raw.Data == "" {
+	target := event.fieldForKind()
+	if target == nil || raw.Data == "" {
 		return event, false, nil
 	}
 
-	switch err := json.Unmarshal([]byte(raw.Data), into); {
+	switch err := json.Unmarshal([]byte(raw.Data), target); {
 	case err != nil:
 		return event, false, fmt.Errorf("decode %s event: %w", raw.Type, err)
 	case event == Event{Kind: raw.Type}:
@@ -240,7 +240,7 @@ func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err 
 		}
 	case raw.Type != wire.EventReceipt:
 		// The other kinds do not move the cursor.
-	case !numbered:
+	case !hasIndex:
 		return event, false, fmt.Errorf("decode receipt: ID %.40q is not an entry index", raw.LastEventID)
 	case from.Index != nil && index < *from.Index:
 		return event, false, fmt.Errorf("the node sent the receipt for entry %d, expected entry %d "+

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// FuzzAnswer checks that every submission returns a receipt or an error, and that reads end, whatever a node answers.
-func FuzzAnswer(f *testing.F) {
+// FuzzResponse checks that every submission returns a receipt or an error, and that reads end, whatever a node sends.
+func FuzzResponse(f *testing.F) {
 	receipt := `{"digest":"` + strings.Repeat("0", 64) + `","code":"SUCCESS","finality":"committed","index":4}`
 	f.Add(200, receipt)
 	f.Add(409, `{"type":"x","title":"t","status":409,"detail":"d"}`)

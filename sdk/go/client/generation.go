@@ -24,26 +24,26 @@ func WasRestored(err error) *wire.Restored {
 // Generation returns the ID of the generation that the client's positions belong to, or "" before the first response.
 // Save it with a position and pass it to the next client as [Config.Generation].
 func (c *Client) Generation() string {
-	c.seen.mu.Lock()
-	defer c.seen.mu.Unlock()
-	return c.seen.positions
+	c.generations.mu.Lock()
+	defer c.generations.mu.Unlock()
+	return c.generations.positions
 }
 
-// generations has the ids that a client has seen.
-type generations struct {
+// generationTracker has the ids that a client has seen.
+type generationTracker struct {
 	mu        sync.Mutex
 	positions string
 	tiles     string // of the last checkpoint
 }
 
-// name adds the generation to a request with a position.
-func (g *generations) name(r *request) {
+// addToRequest adds the generation to a request with a position.
+func (g *generationTracker) addToRequest(r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
 	hasCursor := r.query.Has("after") || r.query.Has("before") || r.query.Has("from")
 	switch {
-	case r.tile && g.tiles != "" && g.tiles != wire.FirstGeneration:
+	case r.isTile && g.tiles != "" && g.tiles != wire.FirstGeneration:
 		// With another URL, a cache cannot respond with a tile that the restore has lost.
 		r.query = query(wire.GenerationParam, g.tiles)
 	case g.positions != "" && r.path != "/v1/patterns" && hasCursor:
@@ -51,19 +51,19 @@ func (g *generations) name(r *request) {
 	}
 }
 
-// learn reads the generation of a response.
-func (g *generations) learn(r *request, a *answer) {
+// observeResponse reads the generation of a response.
+func (g *generationTracker) observeResponse(r *request, res *response) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	switch p := a.problem(); {
-	case r.tile:
+	switch p := res.problem(); {
+	case r.isTile:
 		// A tile may come from a cache, so its generation may be an old one.
 	case p != nil && p.Restored != nil:
 		g.positions = p.Restored.Generation
 	case r.path == "/checkpoint":
-		g.tiles = a.header.Get(wire.HeaderGeneration)
+		g.tiles = res.header.Get(wire.HeaderGeneration)
 	case p == nil:
-		g.positions = cmp.Or(g.positions, a.header.Get(wire.HeaderGeneration))
+		g.positions = cmp.Or(g.positions, res.header.Get(wire.HeaderGeneration))
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// fakeTransport is a network of nodes with the answers of a test, in virtual time.
+// fakeTransport is a network of nodes with the responses of a test, in virtual time.
 type fakeTransport struct {
 	mu       sync.Mutex
 	began    time.Time

@@ -62,8 +62,8 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 		return nil, errors.New("remember: Sender.Mask is required to redact secrets: use Mask from guard/secret")
 	}
 
-	given := strings.TrimSpace(note.Text)
-	note.Text = sender.Mask(given)
+	unmasked := strings.TrimSpace(note.Text)
+	note.Text = sender.Mask(unmasked)
 	if note.Text == "" || len(note.Text) > wire.MemoryBytesMax {
 		return nil, fmt.Errorf("a memory must be 1 to %d bytes, got %d: store one short fact per memory",
 			wire.MemoryBytesMax, len(note.Text))
@@ -83,11 +83,11 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 	// An unknown agent may not search yet, but it may register itself with the proof that stores the note.
 	search := wire.MemoryQuery{Query: note.Text, Scopes: []string{note.Scope}, Limit: similarMax}
 	similar, err := c.Recall(ctx, search, sender.Key)
-	if err != nil && !isRefusal(err) {
+	if err != nil && !isAccessDenied(err) {
 		return nil, err
 	}
 
-	r := &RememberResult{Masked: note.Text != given}
+	r := &RememberResult{Masked: note.Text != unmasked}
 	for _, m := range similar {
 		if m.Text == note.Text && (note.Replaces == "" || note.Replaces == m.Replaces) {
 			r.ID = m.ID
@@ -98,7 +98,7 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 	}
 
 	if !r.Known {
-		if r.ID, err = c.store(ctx, note, sender); err != nil {
+		if r.ID, err = c.storeNote(ctx, note, sender); err != nil {
 			return nil, err
 		}
 	}
@@ -106,8 +106,8 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 	return r, nil
 }
 
-// store submits a masked note and returns its id. The proof has only a salted digest; the text is an attachment.
-func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string, err error) {
+// storeNote submits a masked note and returns its id. The proof has only a salted digest; the text is an attachment.
+func (c *Client) storeNote(ctx context.Context, note Note, sender Sender) (id string, err error) {
 	if note.Salt == [attachment.SaltBytes]byte{} {
 		_, _ = rand.Read(note.Salt[:]) // it never fails
 	}
@@ -155,7 +155,7 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 func (c *Client) submitWithAttachments(
 	ctx context.Context, action string, data map[string]any, s Sender, attachments ...attachment.Attachment,
 ) (*outcome.Receipt, error) {
-	p, err := payloadOf(action, data)
+	p, err := newPayload(action, data)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,7 @@ func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer)
 		if err != nil {
 			return nil, err
 		}
-		page, err := readAs[wire.MemoryList](ctx, c, "recall",
+		page, err := readWithKey[wire.MemoryList](ctx, c, "recall",
 			request{method: http.MethodPost, path: "/v1/memories/search", contentType: wire.MediaJSON, body: body}, key)
 		if err != nil {
 			return nil, err
@@ -219,5 +219,5 @@ func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer)
 // Memory returns a memory and its history, given its ID or a unique prefix. The key is the same as for [Client.Recall].
 // The error matches [wire.ErrNotFound] if there is no such memory.
 func (c *Client) Memory(ctx context.Context, id string, key pci.Signer) (*wire.MemoryHistory, error) {
-	return readAs[wire.MemoryHistory](ctx, c, "read memory "+id, request{path: "/v1/memories/" + escape(id)}, key)
+	return readWithKey[wire.MemoryHistory](ctx, c, "read memory "+id, request{path: "/v1/memories/" + escape(id)}, key)
 }

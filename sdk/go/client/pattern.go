@@ -27,21 +27,21 @@ func (c *Client) Report(ctx context.Context, conversation, text string, sender S
 		return nil, fmt.Errorf("a report must be 1 to %d bytes, got %d", pattern.ReportBytesMax, len(text))
 	}
 
-	beside := attachment.Attachment{Text: strings.ToValidUTF8(text, " ")}
-	_, _ = rand.Read(beside.Salt[:]) // it never fails
-	digest, err := beside.Digest()
+	attached := attachment.Attachment{Text: strings.ToValidUTF8(text, " ")}
+	_, _ = rand.Read(attached.Salt[:]) // it never fails
+	digest, err := attached.Digest()
 	if err != nil {
 		return nil, err
 	}
 
 	sum := sha256.Sum256([]byte(conversation))
 	data := map[string]any{"conversation": hex.EncodeToString(sum[:pattern.ConversationBytes]), "text": digest}
-	receipt, err := c.submitWithAttachments(ctx, action.PatternReport, data, sender, beside)
+	receipt, err := c.submitWithAttachments(ctx, action.PatternReport, data, sender, attached)
 	if err != nil {
 		return nil, err
 	}
-	refusal := receipt.Err()
-	return receipt, refusal
+	denial := receipt.Err()
+	return receipt, denial
 }
 
 // Passages returns the prompt injection passages known to the node. finders lists the keys specified in the

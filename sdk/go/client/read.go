@@ -33,7 +33,7 @@ func get[T any](ctx context.Context, c *Client, what, path string, query url.Val
 // read requests a JSON document. It ignores [Config.Stale], for routes without that choice.
 func read[T any](ctx context.Context, c *Client, what string, r request) (*T, error) {
 	var document T
-	body, err := c.raw(ctx, what, r, wire.MediaJSON)
+	body, err := c.readRaw(ctx, what, r, wire.MediaJSON)
 	if err != nil {
 		return &document, err
 	}
@@ -43,19 +43,19 @@ func read[T any](ctx context.Context, c *Client, what string, r request) (*T, er
 	return &document, nil
 }
 
-// raw requests a document of a media type, or of any type if media is "". what describes the request in errors.
-func (c *Client) raw(ctx context.Context, what string, r request, media string) ([]byte, error) {
-	c.seen.name(&r)
-	ans, err := c.doIndexed(ctx, r)
+// readRaw requests a document of a media type, or of any type if media is "". what describes the request in errors.
+func (c *Client) readRaw(ctx context.Context, what string, r request, media string) ([]byte, error) {
+	c.generations.addToRequest(&r)
+	resp, err := c.doIndexed(ctx, r)
 	if err == nil {
-		c.seen.learn(&r, ans)
-		err = ans.expect(media)
+		c.generations.observeResponse(&r, resp)
+		err = resp.checkMediaType(media)
 	}
 
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", what, err)
 	}
-	return ans.body, nil
+	return resp.body, nil
 }
 
 // query returns query parameters from names and values in turn. It leaves out empty values.
@@ -69,8 +69,8 @@ func query(parameters ...string) url.Values {
 	return q
 }
 
-// number formats a number as a query parameter. 0 gives "".
-func number[T int | int64](n T) string {
+// numberParam formats a number as a query parameter. 0 gives "".
+func numberParam[T int | int64](n T) string {
 	if n == 0 {
 		return ""
 	}
@@ -85,11 +85,11 @@ func (c *Client) Receipt(ctx context.Context, id string) (*outcome.Receipt, erro
 	if err != nil {
 		return r, err
 	}
-	return r, checkNamed(r, id)
+	return r, checkReceiptID(r, id)
 }
 
-// checkNamed returns an error if the receipt has another digest than the requested one.
-func checkNamed(r *outcome.Receipt, id string) error {
+// checkReceiptID returns an error if the receipt has another digest than the requested one.
+func checkReceiptID(r *outcome.Receipt, id string) error {
 	if !pci.DecodeHex(make([]byte, 32), strings.ToLower(id)) {
 		return nil // an envelope_id is chosen by the sender, and cannot be checked
 	}
@@ -112,19 +112,19 @@ func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) 
 
 // Sessions returns up to limit sessions, starting after the given ID. If limit is 0, the node's default is used.
 func (c *Client) Sessions(ctx context.Context, after string, limit int) (*wire.Sessions, error) {
-	page := query("after", after, "limit", number(limit))
+	page := query("after", after, "limit", numberParam(limit))
 	return get[wire.Sessions](ctx, c, "list sessions", "/v1/sessions", page)
 }
 
 // History returns up to limit steps of a session in creation order, starting at the given step number.
 func (c *Client) History(ctx context.Context, id string, from int64, limit int) (*wire.History, error) {
 	return get[wire.History](ctx, c, "read the history of session "+id, "/v1/sessions/"+escape(id)+"/history",
-		query("from", number(from), "limit", number(limit)))
+		query("from", numberParam(from), "limit", numberParam(limit)))
 }
 
 // Agents returns up to limit registered agents, starting after the given ID.
 func (c *Client) Agents(ctx context.Context, after string, limit int) (*wire.Agents, error) {
-	return get[wire.Agents](ctx, c, "list agents", "/v1/agents", query("after", after, "limit", number(limit)))
+	return get[wire.Agents](ctx, c, "list agents", "/v1/agents", query("after", after, "limit", numberParam(limit)))
 }
 
 // Agent returns the region's record of an agent. The error matches [wire.ErrNotFound] if there is none.
@@ -172,13 +172,13 @@ func (c *Client) Policy(ctx context.Context) (*Policy, error) {
 	if err != nil || len(policy.Constitution) > 0 || c.cfg.Keys == nil {
 		return policy, err
 	}
-	return c.policyWithKeys(ctx, policy, c.cfg.Keys()...)
+	return c.readPolicyWithKeys(ctx, policy, c.cfg.Keys()...)
 }
 
-// policyWithKeys reads a policy again with the first key that gets its constitution.
-func (c *Client) policyWithKeys(ctx context.Context, policy *Policy, keys ...pci.Signer) (*Policy, error) {
+// readPolicyWithKeys reads a policy again with the first key that gets its constitution.
+func (c *Client) readPolicyWithKeys(ctx context.Context, policy *Policy, keys ...pci.Signer) (*Policy, error) {
 	for _, key := range keys {
-		token, err := policy.keyToken(key)
+		token, err := policy.newKeyToken(key)
 		if err != nil {
 			return policy, err
 		}
@@ -242,7 +242,7 @@ func (c *Client) Evidence(ctx context.Context, region string) (*wire.Evidence, e
 // Patterns returns up to limit patterns that match the filter, sorted by children and then by impact, starting at
 // offset from. Results may differ between nodes.
 func (c *Client) Patterns(ctx context.Context, f wire.PatternFilter, from int64, limit int) (*wire.Patterns, error) {
-	q := query("region", f.Region, "agent", f.Agent, "name", f.Name, "from", number(from), "limit", number(limit))
+	q := query("region", f.Region, "agent", f.Agent, "name", f.Name, "from", numberParam(from), "limit", numberParam(limit))
 	return read[wire.Patterns](ctx, c, "list patterns", request{path: "/v1/patterns", query: q})
 }
 
@@ -261,18 +261,18 @@ const entryBundleBytesMax = torchwood.TileWidth * (2 + 65535)
 // Checkpoint returns the latest certificate for the region's ledger, including signatures from external witnesses. The
 // error matches [wire.ErrNotFound] if there is no certificate yet.
 func (c *Client) Checkpoint(ctx context.Context) ([]byte, error) {
-	return c.raw(ctx, "read checkpoint", request{path: "/checkpoint"}, "")
+	return c.readRaw(ctx, "read checkpoint", request{path: "/checkpoint"}, "")
 }
 
 // Tile returns a tile of the region's ledger. Level -1 selects an entry bundle, which requires a reader token unless
 // the region's entries are public.
 func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
-	r := request{path: "/" + torchwood.TilePath(t), tile: true}
+	r := request{path: "/" + torchwood.TilePath(t), isTile: true}
 	if t.L == -1 {
 		r.token = token
 		r.bytesMax = entryBundleBytesMax
 	}
-	return c.raw(ctx, "read "+r.path[1:], r, "")
+	return c.readRaw(ctx, "read "+r.path[1:], r, "")
 }
 
 // Snapshots lists the node's snapshots of the region's state. The token is the same as for [Client.Tile].
@@ -283,21 +283,21 @@ func (c *Client) Snapshots(ctx context.Context, token string) (*wire.Snapshots, 
 // SnapshotPart returns a chunk of a snapshot starting at the given offset. The chunk is empty at the end of the
 // snapshot. The error matches [wire.ErrNotFound] if the node has no snapshot of that size.
 func (c *Client) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
-	req := request{path: fmt.Sprint("/v1/snapshots/", size), query: query("offset", number(offset)), token: token}
-	return c.raw(ctx, fmt.Sprint("read snapshot at ", size, " entries"), req, "")
+	req := request{path: fmt.Sprint("/v1/snapshots/", size), query: query("offset", numberParam(offset)), token: token}
+	return c.readRaw(ctx, fmt.Sprint("read snapshot at ", size, " entries"), req, "")
 }
 
 // ReportBackup tells the node that a backup is up to date, for its metrics. The token is the same as for [Client.Tile].
 func (c *Client) ReportBackup(ctx context.Context, token string) error {
 	req := request{method: http.MethodPost, path: "/v1/backups", token: token}
-	_, err := c.raw(ctx, "report backup", req, wire.MediaJSON)
+	_, err := c.readRaw(ctx, "report backup", req, wire.MediaJSON)
 	return err
 }
 
 // Stale returns a client for the same nodes with [Config.Stale] set. Closing either client closes the idle connections
 // of both.
 func (c *Client) Stale() *Client {
-	stale := &Client{cfg: c.cfg, nodes: c.nodes, seen: generations{positions: c.Generation()}}
+	stale := &Client{cfg: c.cfg, nodes: c.nodes, generations: generationTracker{positions: c.Generation()}}
 	stale.cfg.Stale = true
 	return stale
 }

@@ -40,26 +40,26 @@ type Recorder struct {
 	signer Sender
 	name   string // of the first session
 
-	mu    sync.Mutex // held while an action runs
-	known Context
-	chain Chain[*step]
-	queue []*step // steps that are not done, oldest first
-	added []*step // actions whose results Flush has not returned yet
-	last  *step   // latest accepted step; may be nil
+	mu           sync.Mutex // held while an action runs
+	known        Context
+	chain        Chain[*step]
+	queue        []*step // steps that are not done, oldest first
+	added        []*step // actions whose results Flush has not returned yet
+	lastAccepted *step   // latest accepted step; may be nil
 
-	id       string // of the current session
-	replaced int    // number of full sessions before it
-	tier     string // that the caller chose, or ""
-	budget   outcome.Budget
-	closed   bool
+	id        string // of the current session
+	rollovers int    // number of full sessions before it
+	tier      string // that the caller chose, or ""
+	budget    outcome.Budget
+	closed    bool
 }
 
 // step is a step of a recorder's session.
 type step struct {
-	action  Action
-	closing bool           // it ends the session, and is no call
-	once    bool           // it is not signed again
-	ended   session.Result // how the call ended, once it has run
+	action    Action
+	closing   bool           // it ends the session, and is no call
+	noResign  bool           // it is not signed again
+	runResult session.Result // how the call ended, once it has run
 
 	head   string // of its latest envelope; "" if it must be signed
 	result wire.ProofResult
@@ -81,7 +81,7 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 	}
 
 	r := &Recorder{client: c, signer: s, name: id, id: id, chain: NewChain[*step]()}
-	if err := r.refresh(ctx); err != nil {
+	if err := r.reloadState(ctx); err != nil {
 		return nil, fmt.Errorf("open session %s: %w", id, err)
 	}
 	return r, nil
@@ -98,13 +98,13 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 
 	call, err := r.newCall(act)
 	if err == nil {
-		err = r.record(ctx)
+		err = r.drainQueue(ctx)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("record %q: %w", act.Tool, err)
 	}
 
-	err = r.ask(ctx, call)
+	err = r.authorize(ctx, call)
 	receipt := call.result.Receipt
 	if receipt != nil && !receipt.Allowed() {
 		return receipt, cmp.Or(receipt.Err(), errNoVerdict)
@@ -114,7 +114,7 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 	}
 
 	failure := run(ctx)
-	call.ended = resultOf(failure != nil)
+	call.runResult = resultOf(failure != nil)
 	return receipt, failure
 }
 
@@ -131,10 +131,10 @@ func (r *Recorder) newCall(act Action) (*step, error) {
 	return &step{action: act}, nil
 }
 
-// ask gets the region's decision about an action. Without one the action does not run, so it is not signed again.
-func (r *Recorder) ask(ctx context.Context, call *step) error {
+// authorize gets the region's decision about an action. Without one the action does not run, so it is not signed again.
+func (r *Recorder) authorize(ctx context.Context, call *step) error {
 	r.queue = append(r.queue, call)
-	err := r.record(ctx)
+	err := r.drainQueue(ctx)
 	if _, refused := errors.AsType[*pci.Reject](err); refused || call.head == "" {
 		// The region refuses the agent for now. If the envelope were repeated later, it would record an action that
 		// never ran.
@@ -144,7 +144,7 @@ func (r *Recorder) ask(ctx context.Context, call *step) error {
 		}
 	}
 
-	call.once = true
+	call.noResign = true
 	return err
 }
 
@@ -195,7 +195,7 @@ func (r *Recorder) Add(finished FinishedAction) error {
 		return fmt.Errorf("add %q: %w", finished.Tool, err)
 	}
 
-	call.ended = finished.result
+	call.runResult = finished.result
 	r.queue = append(r.queue, call)
 	r.added = append(r.added, call)
 	return nil
@@ -207,7 +207,7 @@ func (r *Recorder) Add(finished FinishedAction) error {
 func (r *Recorder) Flush(ctx context.Context) (decisions []wire.ProofResult, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err = r.record(ctx); err != nil {
+	if err = r.drainQueue(ctx); err != nil {
 		err = fmt.Errorf("record actions for session %s: %w", r.id, err)
 	}
 
@@ -224,11 +224,11 @@ func (r *Recorder) Close(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	err := r.record(ctx)
+	err := r.drainQueue(ctx)
 	if err == nil {
 		r.closed = true
 		r.queue = append(r.queue, &step{closing: true})
-		err = r.record(ctx)
+		err = r.drainQueue(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("end session %s: %w", r.id, err)
@@ -243,18 +243,18 @@ func resultOf(failed bool) session.Result {
 	return session.ResultDone
 }
 
-// record sends requests until the queue is empty, or a step cannot be recorded now.
-func (r *Recorder) record(ctx context.Context) error {
+// drainQueue sends requests until the queue is empty, or a step cannot be recorded now.
+func (r *Recorder) drainQueue(ctx context.Context) error {
 	for idle := 1; len(r.queue) > 0; idle++ {
-		if err := r.prepare(ctx); err != nil {
+		if err := r.prepareChain(ctx); err != nil {
 			return err
 		}
 
 		before := len(r.queue)
-		var died error
-		err := r.sign()
+		var deadErr error
+		err := r.signQueued()
 		if err == nil {
-			died, err = r.send(ctx)
+			deadErr, err = r.sendPending(ctx)
 		}
 
 		r.queue = slices.DeleteFunc(r.queue, func(s *step) bool { return s.done })
@@ -265,47 +265,47 @@ func (r *Recorder) record(ctx context.Context) error {
 			return err
 		}
 		if idle >= idleRoundsMax {
-			return cmp.Or(died, errors.New("the region did not record any of the steps"))
+			return cmp.Or(deadErr, errors.New("the region did not record any of the steps"))
 		}
 	}
 	return nil
 }
 
-// prepare brings the chain up to date. If a call waits for a full session, it queues the closing of that session, and
+// prepareChain brings the chain up to date. If a call waits for a full session, it queues the closing of that session, and
 // moves on to the next one once that is recorded.
-func (r *Recorder) prepare(ctx context.Context) error {
+func (r *Recorder) prepareChain(ctx context.Context) error {
 	if r.chain.Outdated() {
-		if err := r.refresh(ctx); err != nil {
+		if err := r.reloadState(ctx); err != nil {
 			return err
 		}
 	}
 
-	for len(r.chain.Pending()) == 0 && !r.queue[0].closing && r.needsReplacement() {
+	for len(r.chain.Pending()) == 0 && !r.queue[0].closing && r.needsRollover() {
 		if r.chain.Tip().State != session.Terminated.String() {
 			r.queue = slices.Insert(r.queue, 0, &step{closing: true})
 			return nil
 		}
 
 		// An earlier process may have used the next session too.
-		suffix := fmt.Sprintf(".%d", r.replaced+2)
+		suffix := fmt.Sprintf(".%d", r.rollovers+2)
 		next := r.name[:min(len(r.name), session.IDBytesMax-len(suffix))] + suffix
-		if err := r.enter(ctx, next); err != nil {
+		if err := r.enterSession(ctx, next); err != nil {
 			return err
 		}
-		r.replaced++
+		r.rollovers++
 	}
 	return nil
 }
 
-// needsReplacement reports whether the session is full once its pending calls are accepted. A budget that somebody
+// needsRollover reports whether the session is full once its pending calls are accepted. A budget that somebody
 // chose is meant to stop the agent, so such a session is never replaced.
-func (r *Recorder) needsReplacement() bool {
+func (r *Recorder) needsRollover() bool {
 	isHighest := r.tier == "" && r.budget.Tier == r.known.tierMax
 	return isHighest && r.budget.Calls+int64(len(r.chain.Pending())) >= r.budget.Tier.Calls()
 }
 
-// sign signs the oldest steps without an envelope. It drops a step that cannot be signed.
-func (r *Recorder) sign() error {
+// signQueued signs the oldest steps without an envelope. It drops a step that cannot be signed.
+func (r *Recorder) signQueued() error {
 	for _, next := range r.queue {
 		if next.head != "" {
 			continue
@@ -316,7 +316,7 @@ func (r *Recorder) sign() error {
 
 		var err error
 		switch {
-		case r.chain.Available() == 0, !next.closing && r.needsReplacement():
+		case r.chain.Available() == 0, !next.closing && r.needsRollover():
 			return nil
 		case next.closing && (isTerminated || ahead.Head == ""):
 			next.done = true
@@ -335,9 +335,9 @@ func (r *Recorder) sign() error {
 	return nil
 }
 
-// previous returns the result of the call that the next step builds on, if this recorder knows it.
-func (r *Recorder) previous() session.Result {
-	parent := r.last
+// previousResult returns the result of the call that the next step builds on, if this recorder knows it.
+func (r *Recorder) previousResult() session.Result {
+	parent := r.lastAccepted
 	if pending := r.chain.Pending(); len(pending) > 0 {
 		parent = pending[len(pending)-1].ID
 	}
@@ -345,12 +345,12 @@ func (r *Recorder) previous() session.Result {
 	if parent == nil || parent.head != r.chain.Ahead().Head {
 		return session.NotReported
 	}
-	return parent.ended
+	return parent.runResult
 }
 
 func (r *Recorder) signStep(next *step) error {
 	act := next.action
-	act.Previous = r.previous()
+	act.Previous = r.previousResult()
 	if r.chain.Ahead().Head == "" {
 		act.Tier = cmp.Or(r.tier, budget.Mega.String())
 	}
@@ -373,9 +373,9 @@ func (r *Recorder) signStep(next *step) error {
 	return err
 }
 
-// send sends the pending steps and takes their results. died is the refusal of the first step that must be signed
+// sendPending sends the pending steps and takes their results. died is the refusal of the first step that must be signed
 // again. The error says why the recorder cannot go on now.
-func (r *Recorder) send(ctx context.Context) (died, err error) {
+func (r *Recorder) sendPending(ctx context.Context) (deadErr, err error) {
 	var lines [][]byte
 	for _, l := range r.chain.Pending() {
 		lines = append(lines, l.Submission)
@@ -392,14 +392,14 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 		switch settled.Status {
 		case Recorded, Invalid:
 			s.done = true
-			r.takeReceipt(s)
+			r.applyReceipt(s)
 			if s.closing {
 				err = cmp.Or(err, settled.Err())
 			}
 		case Dead:
 			s.head = ""
-			s.done = s.once
-			died = cmp.Or(died, settled.Err())
+			s.done = s.noResign
+			deadErr = cmp.Or(deadErr, settled.Err())
 		case Undecided:
 			if !settled.Follows {
 				err = cmp.Or(err, settled.Err())
@@ -407,35 +407,35 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 		}
 	}
 
-	return died, err
+	return deadErr, err
 }
 
-func (r *Recorder) takeReceipt(settled *step) {
+func (r *Recorder) applyReceipt(settled *step) {
 	// A lost receipt arrives after those of later steps, so only that of the tip counts.
 	receipt := settled.result.Receipt
 	if receipt == nil || !receipt.Accepted() || receipt.Head != r.chain.Tip().Head {
 		return
 	}
 
-	r.last = settled
+	r.lastAccepted = settled
 	if receipt.Budget != nil {
 		r.budget = *receipt.Budget
 	}
 }
 
-// refresh reads the policy and the session's tip.
-func (r *Recorder) refresh(ctx context.Context) error {
-	known, err := r.client.contextOf(ctx, r.signer)
+// reloadState reads the policy and the session's tip.
+func (r *Recorder) reloadState(ctx context.Context) error {
+	known, err := r.client.signingContext(ctx, r.signer)
 	if err != nil {
 		return err
 	}
 
 	r.known = known
-	return r.enter(ctx, r.id)
+	return r.enterSession(ctx, r.id)
 }
 
-// enter reads a session, and makes it the current one. If it does not exist or has expired, the next call opens it.
-func (r *Recorder) enter(ctx context.Context, id string) error {
+// enterSession reads a session, and makes it the current one. If it does not exist or has expired, the next call opens it.
+func (r *Recorder) enterSession(ctx context.Context, id string) error {
 	found, err := r.client.Session(ctx, id)
 	if errors.Is(err, wire.ErrNotFound) {
 		r.id = id

@@ -10,6 +10,6 @@ import (
 // that ID prefix, along with their owners. Only readers can see all owners. An agent can see its own; see
 // [Config.Keys].
 func (c *Client) Spending(ctx context.Context, agents, after string, limit int) (*wire.Spending, error) {
-	return getOwn[wire.Spending](ctx, c, "read spending", "/v1/spending",
-		query("agents", agents, "after", after, "limit", number(limit)))
+	return getWithOwnKeys[wire.Spending](ctx, c, "read spending", "/v1/spending",
+		query("agents", agents, "after", after, "limit", numberParam(limit)))
 }

@@ -33,12 +33,12 @@ const lineRoundsMax = 8
 // delayed. Each call has its own result, context, and retries. See also [Config.HTTPClient].
 func (c *Client) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error) {
 	r := c.proofsRequest(wire.MediaJSON, envelope)
-	r.shared = true
-	return c.post(ctx, r, envelope)
+	r.canShare = true
+	return c.postProof(ctx, r, envelope)
 }
 
 func (c *Client) proofsRequest(media string, body []byte) request {
-	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, packed: true}
+	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, acceptsPacked: true}
 	if c.cfg.WaitAttested {
 		r.query = query("wait", outcome.FinalityAttested)
 	}
@@ -54,15 +54,15 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*outcome
 	}
 
 	r := request{method: http.MethodPost, path: "/v1/federation/adoptions", contentType: wire.MediaJSON, body: body}
-	return c.post(ctx, r, envelope)
+	return c.postProof(ctx, r, envelope)
 }
 
 // ErrOtherProof indicates that a response refers to a different proof than the one submitted. The outcome of the
 // submitted proof is unknown; resubmit it to another node.
 var ErrOtherProof = errors.New("received a response for a different proof: the node or a proxy is misbehaving")
 
-// checkOf returns an error if the receipt is for another proof than the submitted one.
-func checkOf(r *outcome.Receipt, submission []byte) error {
+// checkReceiptMatches returns an error if the receipt is for another proof than the submitted one.
+func checkReceiptMatches(r *outcome.Receipt, submission []byte) error {
 	digest, ok := attachment.JoinedDigest(submission)
 	if ok && r.Digest == hex.EncodeToString(digest[:]) {
 		return nil
@@ -86,21 +86,21 @@ func checkDigest(r *outcome.Receipt, digest string) error {
 	return fmt.Errorf("%w: got digest %.64q, expected %s", ErrOtherProof, r.Digest, digest)
 }
 
-// post submits an envelope, or a body that contains it, and returns the receipt.
-func (c *Client) post(ctx context.Context, req request, envelope []byte) (*outcome.Receipt, error) {
-	ans, err := c.do(ctx, req)
+// postProof submits an envelope, or a body that contains it, and returns the receipt.
+func (c *Client) postProof(ctx context.Context, req request, envelope []byte) (*outcome.Receipt, error) {
+	resp, err := c.do(ctx, req)
 	if err != nil {
 		return nil, fmt.Errorf("submit proof: %w", err)
 	}
 
-	r := ans.receipt() // a refusal has one too, whatever its status
+	r := resp.receipt() // a refusal has one too, whatever its status
 	if r == nil {
-		err = ans.expect(wire.MediaJSON)
+		err = resp.checkMediaType(wire.MediaJSON)
 		if err == nil {
 			err = errors.New("the response is not a receipt: is this the address of a bizra node?")
 		}
 	} else {
-		err = checkOf(r, envelope)
+		err = checkReceiptMatches(r, envelope)
 	}
 
 	if err != nil {
@@ -148,23 +148,23 @@ func linesThatFit(envelopes [][]byte) int {
 // submitLines sends one request, and repeats the lines that the node did not decide.
 func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
 	outcomes := make([]wire.ProofResult, len(envelopes))
-	open := make([]int, 0, len(envelopes))
+	pending := make([]int, 0, len(envelopes))
 	lines := make([][]byte, len(envelopes))
 	for i, e := range envelopes {
-		lines[i], outcomes[i].Problem = oneLine(e)
+		lines[i], outcomes[i].Problem = compactToLine(e)
 		if outcomes[i].Problem == nil {
-			open = append(open, i)
+			pending = append(pending, i)
 		}
 	}
 
-	for round := 0; len(open) > 0; round++ {
+	for round := 0; len(pending) > 0; round++ {
 		var err error
-		open, err = c.submitRound(ctx, lines, open, outcomes)
+		pending, err = c.submitRound(ctx, lines, pending, outcomes)
 		if err != nil {
 			return nil, err
 		}
 
-		if len(open) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
+		if len(pending) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
 			break
 		}
 		if err := periodic.Sleep(ctx, c.backoff(round)); err != nil {
@@ -177,23 +177,23 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.Pr
 
 // submitRound sends the lines with the indexes in open, and stores their outcomes. It returns the indexes to repeat.
 func (c *Client) submitRound(
-	ctx context.Context, lines [][]byte, open []int, outcomes []wire.ProofResult,
+	ctx context.Context, lines [][]byte, pending []int, outcomes []wire.ProofResult,
 ) ([]int, error) {
-	sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
-	for k, i := range open {
+	sent := make([][]byte, len(pending)+1) // one more, so that the last line ends with a break too
+	for k, i := range pending {
 		sent[k] = lines[i]
 	}
 
-	answers, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(open))
+	results, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(pending))
 	if err != nil {
 		return nil, err
 	}
 
-	var again []int
-	for k, i := range open {
-		result := answers[k]
+	var retry []int
+	for k, i := range pending {
+		result := results[k]
 		if result.Receipt != nil {
-			if err := checkOf(result.Receipt, lines[i]); err != nil {
+			if err := checkReceiptMatches(result.Receipt, lines[i]); err != nil {
 				return nil, fmt.Errorf("response line %d: %w", k+1, err)
 			}
 		}
@@ -201,25 +201,25 @@ func (c *Client) submitRound(
 
 		// A step may have missed its parent only because an earlier line is undecided.
 		undecided := result.Problem != nil && result.Problem.Temporary()
-		missedParent := len(again) > 0 && namesNoTip(result)
+		missedParent := len(retry) > 0 && isParentNotTip(result)
 		if undecided || missedParent {
-			again = append(again, i)
+			retry = append(retry, i)
 		}
 	}
-	return again, nil
+	return retry, nil
 }
 
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.ProofResult, error) {
-	ans, err := c.do(ctx, c.proofsRequest(wire.MediaNDJSON, body))
+	resp, err := c.do(ctx, c.proofsRequest(wire.MediaNDJSON, body))
 	if err == nil {
-		err = ans.expect(wire.MediaNDJSON)
+		err = resp.checkMediaType(wire.MediaNDJSON)
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	outcomes := make([]wire.ProofResult, 0, count)
-	for line := range bytes.Lines(ans.body) {
+	for line := range bytes.Lines(resp.body) {
 		var o wire.ProofResult
 		if err := o.UnmarshalJSON(line); err != nil {
 			return nil, fmt.Errorf("response line %d: %w", len(outcomes)+1, err)
@@ -233,9 +233,9 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.
 	return outcomes, nil
 }
 
-// oneLine returns an envelope without line breaks. It refuses invalid JSON, because its line breaks could
+// compactToLine returns an envelope without line breaks. It refuses invalid JSON, because its line breaks could
 // shift the responses of other proofs.
-func oneLine(envelope []byte) ([]byte, *wire.Problem) {
+func compactToLine(envelope []byte) ([]byte, *wire.Problem) {
 	hasBreak := bytes.IndexByte(envelope, '\n') >= 0 || bytes.IndexByte(envelope, '\r') >= 0
 	if !hasBreak && len(bytes.TrimSpace(envelope)) > 0 {
 		return envelope, nil

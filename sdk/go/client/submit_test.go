@@ -16,9 +16,9 @@ import (
 
 func TestSubmit(t *testing.T) {
 	cases := map[string]struct {
-		answer *http.Response
-		code   pci.Code
-		status int // of the problem; 0: a receipt
+		response *http.Response
+		code     pci.Code
+		status   int // of the problem; 0: a receipt
 	}{
 		"accepted": {newResponse(200, wire.MediaJSON, receiptJSON("d", pci.Success)), pci.Success, 0},
 		"refused": {
@@ -36,7 +36,7 @@ func TestSubmit(t *testing.T) {
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
+			s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.response, nil }}
 			r, err := newClient(t, s, client.Config{}).Submit(t.Context(), []byte("{}"))
 			if len(s.requests) != 1 {
 				t.Errorf("%d attempts: a decision is not asked for again", len(s.requests))
@@ -130,8 +130,8 @@ func TestSubmitAll_BatchesInOrderAndRetriesUndecided(t *testing.T) {
 
 func TestSubmitAll_RejectsMalformedResponses(t *testing.T) {
 	for name, c := range map[string]struct {
-		answer *http.Response
-		says   string
+		response *http.Response
+		says     string
 	}{
 		"too few lines": {newResponse(200, wire.MediaNDJSON, receiptJSON("d", 0)+"\n"), "1 lines for 2"},
 		"too many lines": {
@@ -141,7 +141,7 @@ func TestSubmitAll_RejectsMalformedResponses(t *testing.T) {
 		"one object":  {newResponse(200, wire.MediaJSON, "{}"), "is this the address of a bizra node?"},
 		"all refused": {problemResponse(413), "HTTP 413"},
 	} {
-		s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
+		s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.response, nil }}
 		if _, err := newClient(t, s, client.Config{}).SubmitAll(t.Context(), [][]byte{[]byte("{}"), []byte("{}")}); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
 		}
@@ -187,7 +187,7 @@ func TestClient_RejectsReceiptForOtherProof(t *testing.T) {
 		_, read := cl.Receipt(t.Context(), own)
 		for what, err := range map[string]error{"submit": one, "submit all": all, "adopt": adopted, "read": read} {
 			if c.fine != (err == nil) || !c.fine && !errors.Is(err, client.ErrOtherProof) {
-				t.Errorf("%s, answered with %.8q, %v: %v", what, c.digest, c.code, err)
+				t.Errorf("%s, response has %.8q, %v: %v", what, c.digest, c.code, err)
 			}
 		}
 
@@ -195,7 +195,7 @@ func TestClient_RejectsReceiptForOtherProof(t *testing.T) {
 			continue
 		}
 		if _, err := cl.Await(t.Context(), own, outcome.FinalityCommitted); !errors.Is(err, client.ErrOtherProof) {
-			t.Errorf("await, answered with %.8q: %v", c.digest, err)
+			t.Errorf("await, response has %.8q: %v", c.digest, err)
 		}
 	}
 }

@@ -14,7 +14,7 @@ const linkBytesMax = 516 << 10
 // Tree returns the region's parent and up to limit children, starting after the given name. If limit is 0, the node's
 // default is used.
 func (c *Client) Tree(ctx context.Context, after string, limit int) (*wire.Tree, error) {
-	return get[wire.Tree](ctx, c, "read federation tree", "/v1/tree", query("after", after, "limit", number(limit)))
+	return get[wire.Tree](ctx, c, "read federation tree", "/v1/tree", query("after", after, "limit", numberParam(limit)))
 }
 
 // LinkQuery is a query from a region in a child federation to its parent.
@@ -36,7 +36,7 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*wire.Link, error) {
 
 	r := request{
 		path:     "/v1/tree/" + escape(q.Child) + "/" + escape(q.Region),
-		query:    query("have", number(q.Have), "pending", strings.Join(pending, ",")),
+		query:    query("have", numberParam(q.Have), "pending", strings.Join(pending, ",")),
 		bytesMax: linkBytesMax,
 	}
 	if q.Patterns {
@@ -52,11 +52,11 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*wire.Link, error) {
 // root. It waits until the root has attested an anchor that covers the entry. If ctx is done first, the error matches
 // [ErrFinalityNotReached].
 func (c *Client) RootBundle(ctx context.Context, id string) ([]byte, error) {
-	return c.bundle(ctx, "get bundle for "+id, "/v1/proofs/"+escape(id)+"/bundle", wire.FinalityRoot)
+	return c.fetchBundle(ctx, "get bundle for "+id, "/v1/proofs/"+escape(id)+"/bundle", wire.FinalityRoot)
 }
 
 // SessionRootBundle is like [Client.RootBundle] but covers the last entry of a session. The bundle also proves the
 // session's state if the anchored certificate is the region's latest.
 func (c *Client) SessionRootBundle(ctx context.Context, id string) ([]byte, error) {
-	return c.bundle(ctx, "get bundle for session "+id, "/v1/sessions/"+escape(id)+"/bundle", wire.FinalityRoot)
+	return c.fetchBundle(ctx, "get bundle for session "+id, "/v1/sessions/"+escape(id)+"/bundle", wire.FinalityRoot)
 }

@@ -87,17 +87,17 @@ func TestInbox_ListsCallsWithLongInputs(t *testing.T) {
 		text := client.DeriveSalt([32]byte{byte(i)}, long)
 		payload := &client.Payload{Action: "session.transition"}
 		input := client.DeriveSalt(text.Salt, `"`+long+`"`)
-		folders := client.DeriveSalt(text.Salt, `{"dir":"`+long+`"}`)
+		dirs := client.DeriveSalt(text.Salt, `{"dir":"`+long+`"}`)
 		payload.Data = must(pci.FromGo(map[string]any{
 			"session": "s",
 			"tool":    "note",
 			"request": must(text.Digest()).Fields(),
 			"input":   must(input.Digest()).Fields(),
-			"folders": must(folders.Digest()).Fields(),
+			"folders": must(dirs.Digest()).Fields(),
 		}))
 
 		proof := must(region.Complete(ctx, payload, sender))
-		proof.Attachments = append(proof.Attachments, text, input, folders)
+		proof.Attachments = append(proof.Attachments, text, input, dirs)
 		must(region.Submit(ctx, proof.Submission()))
 	}
 

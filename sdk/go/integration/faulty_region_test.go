@@ -35,7 +35,7 @@ type faultyRegion struct {
 
 	random      *rand.Rand // nil: the network has no faults
 	beforeLine  func()     // is called before each line
-	lose        func() (request, answer bool)
+	lose        func() (request, response bool)
 	seen        []string       // lines that the network may deliver again
 	entries     map[string]int // by the tool of the step; without those that an old policy caused
 	accepted    []string       // tools and reported results, in order
@@ -92,7 +92,7 @@ func (w *faultyRegion) RoundTrip(r *http.Request) (*http.Response, error) {
 	case strings.HasPrefix(r.URL.Path, "/v1/sessions/"):
 		s, err := w.View().Session(path.Base(r.URL.Path))
 		if err != nil {
-			return newResponse(404, wire.MediaProblem, `{"status":404}`), nil //nolint:nilerr // the node answers
+			return newResponse(404, wire.MediaProblem, `{"status":404}`), nil //nolint:nilerr // the node responds
 		}
 
 		last := wire.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}

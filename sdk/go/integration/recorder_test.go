@@ -23,13 +23,13 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// proxiedNode is a client of a real node, behind a proxy that can withhold the node's answers.
+// proxiedNode is a client of a real node, behind a proxy that can withhold the node's responses.
 type proxiedNode struct {
 	t                 *testing.T
 	client            *client.Client
 	signer            client.Sender
 	proxy             atomic.Pointer[httputil.ReverseProxy]
-	onDroppedResponse atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the answer to a proof
+	onDroppedResponse atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the response to a proof
 }
 
 func newProxiedNode(t *testing.T) *proxiedNode {
@@ -167,7 +167,7 @@ func TestRecorder_DoesNotRunDeniedAction(t *testing.T) {
 	}
 }
 
-// The region accepted the transition, but its answer was lost. The action did not run, and the record must say so.
+// The region accepted the transition, but its response was lost. The action did not run, and the record must say so.
 func TestRecorder_ContinuesAfterLostResponse(t *testing.T) {
 	check.E2E(t)
 
@@ -185,7 +185,7 @@ func TestRecorder_ContinuesAfterLostResponse(t *testing.T) {
 		t.Error("it ran without a decision")
 		return nil
 	}); err == nil {
-		t.Error("no answer, and no error")
+		t.Error("no response, and no error")
 	}
 
 	r.onDroppedResponse.Store(nil)
@@ -226,9 +226,9 @@ func TestRecorder_ReopensExpiredSession(t *testing.T) {
 	recorder := r.openRecorder("idle")
 	must(recorder.Do(t.Context(), bashAction("make"), succeeds))
 
-	// A region that never had the session answers as one in which it has expired.
+	// A region that never had the session responds like one in which it has expired.
 	r.proxy.Store(newProxiedNode(t).proxy.Load())
-	act := client.Action{Tool: "list", Input: "docs", Description: "lists the files of a folder"}
+	act := client.Action{Tool: "list", Input: "docs", Description: "lists the files of a directory"}
 	receipt, err := recorder.Do(t.Context(), act, func(context.Context) error { return nil })
 	if err != nil || receipt.Session != "idle" {
 		t.Fatalf("an action in an expired session got %+v, %v; want it recorded under the same id", receipt, err)
@@ -276,12 +276,12 @@ func TestRecorder_RecordsEachActionOnce(t *testing.T) {
 
 // TestRecorder_SurvivesFaultAtEachProof: one thing happens before each line in turn, the opening included.
 func TestRecorder_SurvivesFaultAtEachProof(t *testing.T) {
-	once := func(w *faultyRegion, request, answer bool) {
-		w.lose = func() (bool, bool) { w.lose = nil; return request, answer }
+	once := func(w *faultyRegion, request, response bool) {
+		w.lose = func() (bool, bool) { w.lose = nil; return request, response }
 	}
 	for name, fault := range map[string]func(*faultyRegion){
 		"a lost request":     func(w *faultyRegion) { once(w, true, false) },
-		"a lost answer":      func(w *faultyRegion) { once(w, false, true) },
+		"a lost response":    func(w *faultyRegion) { once(w, false, true) },
 		"a long delay":       func(*faultyRegion) { <-time.After(time.Hour) },
 		"a new constitution": func(w *faultyRegion) { w.adopt(fsmtest.Stricter) },
 		"a new document":     func(w *faultyRegion) { w.adopt(func(*federation.Document) {}) },

@@ -28,9 +28,9 @@ func Effects(
 // constitution. The result is empty if the call has no relevant effects. For any tool, an argument named command or cmd
 // is treated as a shell command.
 func EffectsIn(
-	folder, tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
+	workDir, tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
 ) ([]effect.Effect, error) {
-	dir, err := filepath.Abs(folder)
+	dir, err := filepath.Abs(workDir)
 	if err != nil {
 		return nil, fmt.Errorf("get working directory: %w", err)
 	}

@@ -56,12 +56,12 @@ func FindDrop(data []byte, doc *federation.Document) *Readmission {
 	if err != nil || len(bundle.Anchors) > 0 {
 		return nil
 	}
-	point, err := checkpoint.ParseUnverified(bundle.Certificate)
+	attested, err := checkpoint.ParseUnverified(bundle.Certificate)
 	if err != nil {
 		return nil
 	}
 
-	found := latestReadmission([]*federation.Document{doc}, point, bundle.Entry.Index)
+	found := latestReadmission([]*federation.Document{doc}, attested, bundle.Entry.Index)
 	if found == nil || !found.Dropped {
 		return nil
 	}
@@ -69,10 +69,10 @@ func FindDrop(data []byte, doc *federation.Document) *Readmission {
 }
 
 func latestReadmission(
-	documents []*federation.Document, point *checkpoint.Checkpoint, index int64,
+	documents []*federation.Document, attested *checkpoint.Checkpoint, index int64,
 ) (latest *Readmission) {
 	for _, doc := range documents {
-		region, listed := doc.Region(point.Region())
+		region, listed := doc.Region(attested.Region())
 		if !listed || region.Keeps.Entries == 0 || index < region.Keeps.Entries {
 			continue
 		}
@@ -82,7 +82,7 @@ func latestReadmission(
 				Region:  region.Name,
 				Version: region.Generation,
 				Kept:    region.Keeps.Entries,
-				Dropped: point.Document < region.Generation,
+				Dropped: attested.Document < region.Generation,
 			}
 		}
 	}

@@ -101,23 +101,23 @@ func checkCall(report *certificate.BundleReport, want *Expected) error {
 	if err := cmp.Or(signedErr, expectedErr); err != nil {
 		return fmt.Errorf("the arguments cannot be compared: %w", err)
 	}
-	if !isEqual(signed, expected) {
+	if !isEqualJSON(signed, expected) {
 		return errors.New("the call has different arguments")
 	}
 	return nil
 }
 
-// isEqual compares JSON values. Numbers are compared by their exact value, because programs write 90 also as 90.0.
-func isEqual(a, b pci.Value) bool {
+// isEqualJSON compares JSON values. Numbers are compared by their exact value, because programs write 90 also as 90.0.
+func isEqualJSON(a, b pci.Value) bool {
 	switch {
 	case a.Kind() != b.Kind():
 		return false
 	case a.Kind() == pci.ObjectKind:
 		return slices.EqualFunc(a.Fields(), b.Fields(), func(x, y pci.Field) bool {
-			return x.Name == y.Name && isEqual(x.Value, y.Value)
+			return x.Name == y.Name && isEqualJSON(x.Value, y.Value)
 		})
 	case a.Kind() == pci.ArrayKind:
-		return slices.EqualFunc(a.Elems(), b.Elems(), isEqual)
+		return slices.EqualFunc(a.Elems(), b.Elems(), isEqualJSON)
 	case a.Kind() == pci.NumberKind:
 		x, isValidX := new(big.Rat).SetString(a.Canonical())
 		y, isValidY := new(big.Rat).SetString(b.Canonical())

@@ -71,27 +71,27 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	}
 	if report.Approval != nil {
 		rules := append([]string{entry.Outcome.Ruling.Rule}, entry.Outcome.Ruling.OtherRules...)
-		verdict += approval(report.Approval, strings.Join(rules, ", "))
+		verdict += describeApproval(report.Approval, strings.Join(rules, ", "))
 		summary.Approver = report.Approval.Approver
 		summary.Grant = describeGrant(report)
 	}
 	if report.Call != nil {
-		summary.Request = requestRead(report)
-		summary.Policy = policy(report)
+		summary.Request = describeApprovalRequest(report)
+		summary.Policy = describePolicy(report)
 		summary.Claim = effect.DescribeClaim(entry.ClaimedConditions())
-		summary.Result = result(report)
+		summary.Result = describeResult(report)
 	}
 
 	summary.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
 	if agent := entry.Outcome.Agent; agent != nil && agent.Name != "" && agent.Name != proof.Sender.AgentID {
 		summary.Who = agent.Name + ", as instance " + summary.Who
 	}
-	summary.What = verdict + ": " + request(report)
+	summary.What = verdict + ": " + describeAction(report)
 	return summary
 }
 
-// approval says who has let an accepted proof pass.
-func approval(proven *certificate.Approval, rule string) string {
+// describeApproval says who has let an accepted proof pass.
+func describeApproval(proven *certificate.Approval, rule string) string {
 	if rule != "" {
 		rule = " (rule " + rule + ")"
 	}
@@ -113,8 +113,8 @@ func approval(proven *certificate.Approval, rule string) string {
 	}
 }
 
-// request says what a proof asks for.
-func request(report *certificate.BundleReport) string {
+// describeAction says what a proof asks for.
+func describeAction(report *certificate.BundleReport) string {
 	proof := report.Entry.Envelope
 	name := proof.Payload.Action
 	data := proof.Payload.Data
@@ -122,7 +122,7 @@ func request(report *certificate.BundleReport) string {
 
 	switch {
 	case name == action.SessionTransition:
-		return step(data, report.Attachments, report.Call)
+		return describeStep(data, report.Attachments, report.Call)
 	case action.SessionFamily.Has(name):
 		return words.Do + " session " + data.At("session").String()
 	case words.Object == "":
@@ -137,46 +137,46 @@ func request(report *certificate.BundleReport) string {
 	return words.Do + " " + words.Object
 }
 
-// step says what a transition does, with its arguments and description if the bundle has them. call is nil if the step
+// describeStep says what a transition does, with its arguments and description if the bundle has them. call is nil if the step
 // is not a call.
-func step(data pci.Value, attachments []attachment.Attachment, call *certificate.Call) string {
-	says := "a step"
+func describeStep(data pci.Value, attachments []attachment.Attachment, call *certificate.Call) string {
+	text := "a step"
 	if call != nil {
-		says = toolCall(data, call)
+		text = describeToolCall(data, call)
 	}
 
 	description, descriptionWithheld := textOf(data.At("meta", "description"), attachments)
 	if description != "" {
-		says += fmt.Sprintf(", described as %q", format.Truncate(description, action.ValueBytesMax))
+		text += fmt.Sprintf(", described as %q", format.Truncate(description, action.ValueBytesMax))
 	}
 
 	to := cmp.Or(data.At("to").String(), "computing")
-	says += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), to)
+	text += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), to)
 	if descriptionWithheld {
-		says += "; `bizra bundle --with-attachments` includes the description, unless it is private or erased"
+		text += "; `bizra bundle --with-attachments` includes the description, unless it is private or erased"
 	}
-	return says
+	return text
 }
 
-// toolCall returns a call with its arguments. Without them, it has the amounts that the agent signed.
-func toolCall(data pci.Value, call *certificate.Call) string {
+// describeToolCall returns a call with its arguments. Without them, it has the amounts that the agent signed.
+func describeToolCall(data pci.Value, call *certificate.Call) string {
 	if call.Arguments != "" {
 		return action.FormatCall(call.Tool, call.Arguments, action.ValueBytesMax)
 	}
 
-	says := action.FormatCall(call.Tool, "", action.ValueBytesMax)
+	text := action.FormatCall(call.Tool, "", action.ValueBytesMax)
 	for _, amount := range data.At("amounts").Fields() {
 		millionths, _ := amount.Value.Int64() // the region records no other form
-		says += fmt.Sprintf(", %s %s", action.Word(amount.Name), effect.FormatAmount(millionths))
+		text += fmt.Sprintf(", %s %s", action.Word(amount.Name), effect.FormatAmount(millionths))
 	}
 
 	switch {
 	case call.Private:
-		says += " (input kept on the agent's machine)"
+		text += " (input kept on the agent's machine)"
 	case data.At("input").Kind() != pci.NullKind:
-		says += " (arguments not in this bundle)"
+		text += " (arguments not in this bundle)"
 	}
-	return says
+	return text
 }
 
 // textOf returns the text of a field. withheld is true if the field is a digest whose attachment the bundle lacks.

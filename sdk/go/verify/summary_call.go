@@ -34,9 +34,9 @@ func describeGrant(report *certificate.BundleReport) string {
 	}
 }
 
-// requestRead returns the call as its approver read it. That is only of interest if the arguments are missing, because
+// describeApprovalRequest returns the call as its approver read it. That is only of interest if the arguments are missing, because
 // a valid bundle has the same ones in both places.
-func requestRead(report *certificate.BundleReport) string {
+func describeApprovalRequest(report *certificate.BundleReport) string {
 	if report.Approval == nil || report.Approval.Request == "" || report.Call.Arguments != "" {
 		return ""
 	}
@@ -52,26 +52,26 @@ func requestRead(report *certificate.BundleReport) string {
 	return call + " (self-reported by the agent)"
 }
 
-// policy names the rules that applied to a call.
-func policy(report *certificate.BundleReport) string {
+// describePolicy names the rules that applied to a call.
+func describePolicy(report *certificate.BundleReport) string {
 	hash := report.Call.PolicyHash
 	if hash == "" {
 		return ""
 	}
-	says := fmt.Sprintf("constitution %.*s", hashDigits, hash)
+	text := fmt.Sprintf("constitution %.*s", hashDigits, hash)
 
 	// Without a layer of the region, the id of the policy is the beginning of the hash.
 	if analysis := report.Entry.Analysis; analysis != nil && !strings.HasPrefix(hash, analysis.Policy) {
-		says += ", and the region's own rules"
+		text += ", and the region's own rules"
 	}
 	if local := report.Entry.Envelope.Payload.Data.At("meta", "judged_by").String(); local != "" && local != hash {
-		says += fmt.Sprintf("; the agent reports that its machine applied constitution %.*s", hashDigits, local)
+		text += fmt.Sprintf("; the agent reports that its machine applied constitution %.*s", hashDigits, local)
 	}
-	return says
+	return text
 }
 
-// result says what the agent reported about a call, and where.
-func result(report *certificate.BundleReport) string {
+// describeResult says what the agent reported about a call, and where.
+func describeResult(report *certificate.BundleReport) string {
 	call := report.Call
 	switch {
 	case call.Result == "":

@@ -20,7 +20,7 @@ func TestSummary_ExplainsMissingArguments(t *testing.T) {
 		{`{}`, certificate.Call{Tool: "refund amount=1"}, `"refund amount=1"`},
 	} {
 		data, err := pci.Parse([]byte(c.data), pci.Limits{})
-		if got := toolCall(data, &c.call); err != nil || got != c.want {
+		if got := describeToolCall(data, &c.call); err != nil || got != c.want {
 			t.Errorf("%s is told as %s (%v), want %s", c.data, got, err, c.want)
 		}
 	}
@@ -33,7 +33,7 @@ func TestSummary_DistinguishesApprovalKinds(t *testing.T) {
 		outcome.ApprovalClick:    ", after an unsigned click approval (rule refunds)",
 		certificate.NotIncluded:  ", with an approval that is NOT IN THIS BUNDLE (rule refunds)",
 	} {
-		if got := approval(&certificate.Approval{Kind: kind, Approver: "fay"}, "refunds"); got != want {
+		if got := describeApproval(&certificate.Approval{Kind: kind, Approver: "fay"}, "refunds"); got != want {
 			t.Errorf("the approval %q is told as %q, want %q", kind, got, want)
 		}
 	}

@@ -46,7 +46,7 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 		return tree, nil
 	}
 
-	var refused []wire.Entry
+	var denied []wire.Entry
 	for _, actionName := range []string{action.ChildAdopt, action.ChildAnchor} {
 		page, err := c.Entries(ctx, wire.EntryQuery{Action: actionName, Outcome: wire.OutcomeDenied}, "")
 		if errors.Is(err, wire.ErrNotFound) {
@@ -55,17 +55,17 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 		if err != nil {
 			return nil, err
 		}
-		refused = append(refused, page.Entries...)
+		denied = append(denied, page.Entries...)
 	}
 
 	for _, child := range children {
-		tree.Children = append(tree.Children, summarize(child, refused))
+		tree.Children = append(tree.Children, summarizeChild(child, denied))
 	}
 	return tree, nil
 }
 
-// summarize adds up a child's anchors, and finds the first refusal that is newer than its region's last anchor.
-func summarize(child wire.Child, refused []wire.Entry) ChildSummary {
+// summarizeChild adds up a child's anchors, and finds the first refusal that is newer than its region's last anchor.
+func summarizeChild(child wire.Child, denied []wire.Entry) ChildSummary {
 	summary := ChildSummary{Child: child}
 	anchored := map[string]int64{} // index of the last anchor, by region
 	for _, a := range summary.Anchors {
@@ -81,11 +81,11 @@ func summarize(child wire.Child, refused []wire.Entry) ChildSummary {
 		return summary
 	}
 
-	agents := "child/" + summary.Name + "/"
-	for i := range refused {
-		e := &refused[i]
-		region, own := strings.CutPrefix(e.AgentID, agents)
-		if !own || e.Index <= anchored[region] || e.Receipt == nil {
+	agentPrefix := "child/" + summary.Name + "/"
+	for i := range denied {
+		e := &denied[i]
+		region, isChild := strings.CutPrefix(e.AgentID, agentPrefix)
+		if !isChild || e.Index <= anchored[region] || e.Receipt == nil {
 			continue
 		}
 

@@ -26,11 +26,11 @@ const (
 	gatherMax = 20 * time.Millisecond
 )
 
-// errSendAlone means that only a request of its own can get a call its response.
-var errSendAlone = errors.New("the proof must be sent in a separate request")
+// errSendSeparately means that only a request of its own can get a call its response.
+var errSendSeparately = errors.New("the proof must be sent in a separate request")
 
-// sharer gathers the calls of one client to one node.
-type sharer struct {
+// coalescer gathers the calls of one client to one node.
+type coalescer struct {
 	client *Client
 	node   *endpoint
 
@@ -48,9 +48,9 @@ type sharedRequest struct {
 	timer  *time.Timer
 	cancel context.CancelFunc // nil until the request is sent
 
-	done   chan struct{} // closed when the fields below, and the results of the calls, are set
-	answer *answer
-	err    error
+	done     chan struct{} // closed when the fields below, and the results of the calls, are set
+	response *response
+	err      error
 }
 
 type sharedCall struct {
@@ -59,18 +59,18 @@ type sharedCall struct {
 	result  []byte // its line of the response, or nil
 }
 
-// sharerFor returns the sharer for a node. Clients with different tokens have the same nodes, but their own sharers.
-func (c *Client) sharerFor(node *endpoint) *sharer {
+// coalescerFor returns the sharer for a node. Clients with different tokens have the same nodes, but their own sharers.
+func (c *Client) coalescerFor(node *endpoint) *coalescer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.sharers == nil {
-		c.sharers = map[*endpoint]*sharer{}
+	if c.coalescers == nil {
+		c.coalescers = map[*endpoint]*coalescer{}
 	}
-	if c.sharers[node] == nil {
-		c.sharers[node] = &sharer{client: c, node: node}
+	if c.coalescers[node] == nil {
+		c.coalescers[node] = &coalescer{client: c, node: node}
 	}
-	return c.sharers[node]
+	return c.coalescers[node]
 }
 
 // needsContext reports whether a request may depend on the values in its caller's context. A transport of the user
@@ -86,73 +86,73 @@ func (e *endpoint) needsContext(ctx context.Context) bool {
 }
 
 // attempt is [Client.attempt] for a request with one proof.
-func (s *sharer) attempt(ctx context.Context, r request) (*answer, error) {
+func (c *coalescer) attempt(ctx context.Context, r request) (*response, error) {
 	// A line break would shift the responses of the other calls, and so would an empty last line.
 	isLine := bytes.IndexByte(r.body, '\n') < 0 && len(bytes.TrimSpace(r.body)) > 0
-	if !isLine || len(r.body) > sharedLineBytesMax || ctx.Err() != nil || s.node.needsContext(ctx) {
-		return s.client.attempt(ctx, s.node, r)
+	if !isLine || len(r.body) > sharedLineBytesMax || ctx.Err() != nil || c.node.needsContext(ctx) {
+		return c.client.attempt(ctx, c.node, r)
 	}
 
-	call := s.join(r.body)
-	defer s.leave()
+	call := c.join(r.body)
+	defer c.leave()
 	if call == nil {
-		return s.timedAttempt(ctx, r)
+		return c.timedAttempt(ctx, r)
 	}
 
 	select {
 	case <-call.request.done:
 	case <-ctx.Done():
-		s.abandon(call)
+		c.abandon(call)
 		return nil, context.Cause(ctx)
 	}
 
-	own, err := call.ownAnswer()
-	if errors.Is(err, errSendAlone) {
-		return s.timedAttempt(ctx, r)
+	own, err := call.ownResponse()
+	if errors.Is(err, errSendSeparately) {
+		return c.timedAttempt(ctx, r)
 	}
 	return own, err
 }
 
 // join adds a proof to the next request. It returns nil if no other call is active: a lone caller never waits.
-func (s *sharer) join(proof []byte) *sharedCall {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c *coalescer) join(proof []byte) *sharedCall {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	s.active++
-	s.expected = max(s.expected, s.active)
-	if s.active == 1 {
+	c.active++
+	c.expected = max(c.expected, c.active)
+	if c.active == 1 {
 		return nil
 	}
 
-	if s.gathering != nil && s.gathering.bytes+len(proof)+1 > sharedBytesMax {
-		s.flush()
+	if c.gathering != nil && c.gathering.bytes+len(proof)+1 > sharedBytesMax {
+		c.flush()
 	}
-	if s.gathering == nil {
-		s.gather()
+	if c.gathering == nil {
+		c.startGathering()
 	}
 
-	shared := s.gathering
+	shared := c.gathering
 	call := &sharedCall{request: shared, proof: proof}
 	shared.calls = append(shared.calls, call)
 	shared.bytes += len(proof) + 1
 
-	if len(shared.calls) >= min(s.expected, sharedCallsMax) {
-		s.flush()
+	if len(shared.calls) >= min(c.expected, sharedCallsMax) {
+		c.flush()
 	}
 	return call
 }
 
-func (s *sharer) leave() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c *coalescer) leave() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	s.active--
+	c.active--
 }
 
 // abandon takes a call out of its request. The request ends when nobody waits for it.
-func (s *sharer) abandon(call *sharedCall) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c *coalescer) abandon(call *sharedCall) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	shared := call.request
 	shared.calls = slices.DeleteFunc(shared.calls, func(other *sharedCall) bool { return other == call })
@@ -163,30 +163,30 @@ func (s *sharer) abandon(call *sharedCall) {
 	}
 }
 
-// gather begins the next request. The caller must hold mu.
-func (s *sharer) gather() {
+// startGathering begins the next request. The caller must hold mu.
+func (c *coalescer) startGathering() {
 	shared := &sharedRequest{done: make(chan struct{})}
-	s.gathering = shared
+	c.gathering = shared
 
-	wait := min(max(s.roundTrip/2, gatherMin), gatherMax)
+	wait := min(max(c.roundTrip/2, gatherMin), gatherMax)
 	shared.timer = time.AfterFunc(wait, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		c.mu.Lock()
+		defer c.mu.Unlock()
 
-		if s.gathering == shared {
-			s.flush()
+		if c.gathering == shared {
+			c.flush()
 		}
 	})
 }
 
 // flush sends the gathered request. The caller must hold mu.
-func (s *sharer) flush() {
-	shared := s.gathering
-	s.gathering = nil
+func (c *coalescer) flush() {
+	shared := c.gathering
+	c.gathering = nil
 	shared.timer.Stop()
 
 	if len(shared.calls) < 2 {
-		shared.err = errSendAlone
+		shared.err = errSendSeparately
 		close(shared.done)
 		return
 	}
@@ -205,9 +205,9 @@ func (s *sharer) flush() {
 		defer close(shared.done)
 		defer cancel()
 
-		shared.answer, shared.err = s.timedAttempt(ctx, s.client.proofsRequest(wire.MediaNDJSON, body))
-		if shared.err == nil && shared.answer.expect(wire.MediaNDJSON) == nil {
-			assignLines(calls, shared.answer.body)
+		shared.response, shared.err = c.timedAttempt(ctx, c.client.proofsRequest(wire.MediaNDJSON, body))
+		if shared.err == nil && shared.response.checkMediaType(wire.MediaNDJSON) == nil {
+			assignLines(calls, shared.response.body)
 		}
 	}()
 }
@@ -226,24 +226,24 @@ func assignLines(calls []*sharedCall, body []byte) {
 }
 
 // timedAttempt sends a request, and learns how long and for how many calls the next one should wait.
-func (s *sharer) timedAttempt(ctx context.Context, r request) (*answer, error) {
+func (c *coalescer) timedAttempt(ctx context.Context, r request) (*response, error) {
 	sent := time.Now()
-	ans, err := s.client.attempt(ctx, s.node, r)
+	resp, err := c.client.attempt(ctx, c.node, r)
 
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	s.roundTrip = time.Since(sent)
-	s.expected = max(s.active, s.expected*3/4) // it falls slowly, because some callers are between two calls
-	return ans, err
+	c.roundTrip = time.Since(sent)
+	c.expected = max(c.active, c.expected*3/4) // it falls slowly, because some callers are between two calls
+	return resp, err
 }
 
-// ownAnswer returns what a request with only this call's proof would have returned, or [errSendAlone].
-func (c *sharedCall) ownAnswer() (*answer, error) {
+// ownResponse returns what a request with only this call's proof would have returned, or [errSendSeparately].
+func (c *sharedCall) ownResponse() (*response, error) {
 	if c.request.err != nil {
 		return nil, c.request.err
 	}
-	own := *c.request.answer
+	own := *c.request.response
 
 	// A busy node would have refused each call, with the same Retry-After.
 	problem := own.problem()
@@ -253,7 +253,7 @@ func (c *sharedCall) ownAnswer() (*answer, error) {
 
 	// Any other fault of the whole request leaves no line. Another call's proof may have caused it, as in a firewall.
 	if own.decoded.UnmarshalJSON(c.result) != nil {
-		return nil, errSendAlone
+		return nil, errSendSeparately
 	}
 
 	problem = own.decoded.Problem
@@ -261,7 +261,7 @@ func (c *sharedCall) ownAnswer() (*answer, error) {
 		return &own, nil
 	}
 	if problem.Temporary() {
-		return nil, errSendAlone // a line has no Retry-After
+		return nil, errSendSeparately // a line has no Retry-After
 	}
 
 	id := own.header.Get(wire.HeaderRequestID)

@@ -71,7 +71,7 @@ func (a Action) requestText(s Sender) (*attachment.Attachment, error) {
 
 	// An approval binds the directories and the form of the input, so with others this is another call.
 	isPlain := s.Attachments == AttachmentsPlain
-	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Directories, WorkingDirectories()), isPlain})
+	whole, wholeErr := json.Marshal([]any{a.callFields(), cmp.Or(s.Directories, WorkingDirectories()), isPlain})
 	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})
 	if err := cmp.Or(wholeErr, shownErr); err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func (a Action) requestText(s Sender) (*attachment.Attachment, error) {
 // was used or is no longer valid, the request was withdrawn, or the denial is more than a day old.
 func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Signer) (*wire.Request, error) {
 	what := "read status of call " + wire.ShortID(call)
-	found, err := getAs[wire.Request](ctx, c, what, "/v1/agents/"+escape(agentID)+"/requests/"+escape(call), nil, key)
+	found, err := getWithKey[wire.Request](ctx, c, what, "/v1/agents/"+escape(agentID)+"/requests/"+escape(call), nil, key)
 	if err != nil {
 		return nil, err
 	}
@@ -132,16 +132,16 @@ func (c *Client) InboxPage(
 	ctx context.Context, wanted InboxQuery, countMax int,
 ) (_ []wire.Request, more bool, _ error) {
 	const what = "list approval requests"
-	query := wanted.query()
-	part := inboxPart{countMax: countMax, seen: map[[2]string]int{}}
+	query := wanted.values()
+	collector := inboxCollector{countMax: countMax, countByAgent: map[[2]string]int{}}
 
 	ended := false
-	for pages := 0; pages < inboxPagesMax && !ended && !part.overflows(); pages++ {
-		page, err := getAs[wire.Requests](ctx, c, what, "/v1/approvals", query, wanted.Key)
+	for pages := 0; pages < inboxPagesMax && !ended && !collector.isFull(); pages++ {
+		page, err := getWithKey[wire.Requests](ctx, c, what, "/v1/approvals", query, wanted.Key)
 		if err != nil {
 			return nil, false, err
 		}
-		endsInFlood, err := part.add(page.Requests)
+		endsInFlood, err := collector.add(page.Requests)
 		if err != nil {
 			return nil, false, err
 		}
@@ -156,32 +156,32 @@ func (c *Client) InboxPage(
 		}
 	}
 
-	slices.SortFunc(part.requests, func(a, b wire.Request) int { return cmp.Compare(a.Entry, b.Entry) })
-	return part.requests, part.leftOut || !ended, nil
+	slices.SortFunc(collector.requests, func(a, b wire.Request) int { return cmp.Compare(a.Entry, b.Entry) })
+	return collector.requests, collector.omitted || !ended, nil
 }
 
-// inboxPart collects the requests of [Client.InboxPage].
-type inboxPart struct {
-	countMax int
-	requests []wire.Request
-	seen     map[[2]string]int // by owner and name
-	leftOut  bool
+// inboxCollector collects the requests of [Client.InboxPage].
+type inboxCollector struct {
+	countMax     int
+	requests     []wire.Request
+	countByAgent map[[2]string]int // by owner and name
+	omitted      bool
 }
 
-func (p *inboxPart) overflows() bool { return p.leftOut && len(p.requests) >= p.countMax }
+func (p *inboxCollector) isFull() bool { return p.omitted && len(p.requests) >= p.countMax }
 
 // add takes the requests that fit, and reports whether the agent of the last one has more than its share.
-func (p *inboxPart) add(page []wire.Request) (floods bool, _ error) {
+func (p *inboxCollector) add(page []wire.Request) (floods bool, _ error) {
 	for i := range page {
 		if err := page[i].Verify(); err != nil {
 			return false, err
 		}
 
 		agent := [2]string{page[i].Owner, page[i].Name}
-		p.seen[agent]++
-		floods = p.seen[agent] > max(p.countMax/inboxShares, 1)
+		p.countByAgent[agent]++
+		floods = p.countByAgent[agent] > max(p.countMax/inboxShares, 1)
 		if floods || len(p.requests) >= p.countMax {
-			p.leftOut = true
+			p.omitted = true
 		} else {
 			p.requests = append(p.requests, page[i])
 		}
@@ -189,27 +189,27 @@ func (p *inboxPart) add(page []wire.Request) (floods bool, _ error) {
 	return floods, nil
 }
 
-func (in *InboxQuery) query() url.Values {
+func (q *InboxQuery) values() url.Values {
 	query := url.Values{"limit": {strconv.Itoa(inboxPageSize)}}
-	if in.Approver != nil {
-		query.Set("approver", hex.EncodeToString(in.Approver[:]))
+	if q.Approver != nil {
+		query.Set("approver", hex.EncodeToString(q.Approver[:]))
 	}
-	if in.State != "" {
-		query.Set("state", string(in.State))
+	if q.State != "" {
+		query.Set("state", string(q.State))
 	}
-	if in.Call != "" {
-		query.Set("call", in.Call)
+	if q.Call != "" {
+		query.Set("call", q.Call)
 	}
 	return query
 }
 
-// getAs is [get] with the proof of a key, or [getOwn] if key is nil.
-func getAs[T any](ctx context.Context, c *Client, what, path string, query url.Values, key pci.Signer) (*T, error) {
+// getWithKey is [get] with the proof of a key, or [getWithOwnKeys] if key is nil.
+func getWithKey[T any](ctx context.Context, c *Client, what, path string, query url.Values, key pci.Signer) (*T, error) {
 	if key == nil {
-		return getOwn[T](ctx, c, what, path, query)
+		return getWithOwnKeys[T](ctx, c, what, path, query)
 	}
 
-	token, err := c.keyToken(ctx, key)
+	token, err := c.newKeyToken(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +231,7 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 // returns a receipt and a nil error; check the Err method of [outcome.Receipt].
 func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*outcome.Receipt, error) {
 	data := map[string]any{"agent_id": r.AgentID, "call": r.Call, "request": r.Entry, "reason": reason}
-	payload, err := payloadOf(action.ApprovalEnd, data)
+	payload, err := newPayload(action.ApprovalEnd, data)
 	if err != nil {
 		return nil, err
 	}

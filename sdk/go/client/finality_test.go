@@ -19,7 +19,7 @@ func receiptResponse(digest, finality string) *http.Response {
 		digest, finality))
 }
 
-// longPollReply answers like a node that waits. Before moment it returns the first response at the end of the
+// longPollReply responds like a node that waits. Before moment it returns the first response at the end of the
 // request's timeout, after it the second.
 func longPollReply(
 	began time.Time, moment time.Duration, before, then func() *http.Response,

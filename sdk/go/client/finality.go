@@ -20,8 +20,8 @@ const waitMargin = 5 * time.Second
 // ErrFinalityNotReached indicates that the requested finality level has not been reached yet.
 var ErrFinalityNotReached = errors.New("not reached yet")
 
-// reached reports whether a receipt has a finality. An attested proof is also committed.
-func reached(r *outcome.Receipt, finality string) bool {
+// hasFinality reports whether a receipt has a finality. An attested proof is also committed.
+func hasFinality(r *outcome.Receipt, finality string) bool {
 	if r.Finality == finality {
 		return true
 	}
@@ -44,11 +44,11 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*outcome.Recei
 	for {
 		r, err := get[outcome.Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.waitQuery(finality))
 		if err == nil {
-			err = checkNamed(r, id)
+			err = checkReceiptID(r, id)
 		}
 
 		switch {
-		case err == nil && reached(r, finality):
+		case err == nil && hasFinality(r, finality):
 			return r, nil
 		case err == nil:
 			last = r
@@ -78,24 +78,24 @@ func (c *Client) waitQuery(finality string) url.Values {
 // If there is no certificate yet, the error matches [ErrFinalityNotReached]. If wait is true, Bundle blocks until a
 // certificate is available or ctx is done.
 func (c *Client) Bundle(ctx context.Context, id string, wait bool) ([]byte, error) {
-	return c.bundle(ctx, "get bundle for "+id, "/v1/proofs/"+escape(id)+"/bundle", attestedIf(wait))
+	return c.fetchBundle(ctx, "get bundle for "+id, "/v1/proofs/"+escape(id)+"/bundle", finalityToAwait(wait))
 }
 
 // SessionBundle is like [Client.Bundle] but returns a bundle of a session's tips in the attested state. If wait is
 // true, the bundle is at least as recent as the request.
 func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byte, error) {
-	return c.bundle(ctx, "get bundle for session "+id, "/v1/sessions/"+escape(id)+"/bundle", attestedIf(wait))
+	return c.fetchBundle(ctx, "get bundle for session "+id, "/v1/sessions/"+escape(id)+"/bundle", finalityToAwait(wait))
 }
 
-func attestedIf(wait bool) (finality string) {
+func finalityToAwait(wait bool) (finality string) {
 	if wait {
 		return outcome.FinalityAttested
 	}
 	return ""
 }
 
-// bundle waits for a finality, unless that is "".
-func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byte, error) {
+// fetchBundle waits for a finality, unless that is "".
+func (c *Client) fetchBundle(ctx context.Context, what, path, finality string) ([]byte, error) {
 	wait := finality != ""
 	for {
 		var q url.Values
@@ -103,11 +103,11 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 			q = c.waitQuery(finality)
 		}
 
-		text, err := getOwn[json.RawMessage](ctx, c, what, path, q)
+		text, err := getWithOwnKeys[json.RawMessage](ctx, c, what, path, q)
 		if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusConflict {
 			err = fmt.Errorf("%w: %w", ErrFinalityNotReached, err)
 			if wait {
-				if ended := periodic.Sleep(ctx, c.cfg.BackoffMin); ended == nil {
+				if sleepErr := periodic.Sleep(ctx, c.cfg.BackoffMin); sleepErr == nil {
 					continue
 				}
 			}
@@ -126,7 +126,7 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 // node's default is used.
 func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*wire.Certificates, error) {
 	return get[wire.Certificates](ctx, c, "list certificates", "/v1/certificates",
-		query("after", number(after), "limit", number(limit)))
+		query("after", numberParam(after), "limit", numberParam(limit)))
 }
 
 // AdoptionText returns a version of the federation document and the signatures that activated it, in the format used in

@@ -28,9 +28,9 @@ type Calls struct {
 	AddedEffects  int64            `json:"added_effects"`  // from the leader's analyses and the declared tools
 }
 
-// repeatAnalyses checks the calls among the next entries, and returns how many entries it has covered. It runs before
+// replayAnalyses checks the calls among the next entries, and returns how many entries it has covered. It runs before
 // they are applied, so that a later audit does not resume after a false analysis.
-func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (covered int, err error) {
+func (a *audit) replayAnalyses(ctx context.Context, entries []*entry.Entry) (covered int, err error) {
 	policy := a.machine.Policy()
 	for i, entry := range entries {
 		if a.cfg.Analyzer == nil {
@@ -55,7 +55,7 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 		result, err := a.cfg.Analyzer.Replay(policy, data, attachments, entry.Envelope.TimestampMicros(),
 			entry.Analysis)
 		if err != nil {
-			return 0, notValid("entry %d: %w", entry.Index, err)
+			return 0, invalidf("entry %d: %w", entry.Index, err)
 		}
 
 		if a.report.Calls == nil {

@@ -23,7 +23,7 @@ import (
 
 const roundTrip = 10 * time.Millisecond
 
-// decideByName answers one proof as its text says. The digest in a receipt is that text.
+// decideByName responds to one proof as its text says. The digest in a receipt is that text.
 func decideByName(proof string) (status int, media, body string) {
 	proof = strings.TrimSpace(proof)
 	switch proof {
@@ -35,14 +35,14 @@ func decideByName(proof string) (status int, media, body string) {
 		return 429, wire.MediaJSON, receiptJSON(proof, pci.RejectRateLimited)
 	case "garbled":
 		return 200, wire.MediaJSON, "?"
-	case "two answers":
+	case "two results":
 		return 200, wire.MediaJSON, receiptJSON("a", pci.Success) + "\n" + receiptJSON("b", pci.Success)
 	}
 
 	return 200, wire.MediaJSON, receiptJSON(proof, pci.Success)
 }
 
-// replyByName is a node that answers after roundTrip. Some proofs make it fail a whole request.
+// replyByName is a node that responds after roundTrip. Some proofs make it fail a whole request.
 func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 	err := periodic.Sleep(r.Context(), roundTrip)
 	switch {
@@ -118,7 +118,7 @@ func TestSharedRequest_BadProofAffectsNoOtherCall(t *testing.T) {
 	getsOtherDigest := string(check.Must(client.Complete(payload, sender, client.Context{})).Submission())
 
 	for _, proof := range []string{
-		"malformed", "refused attachments", "throttled", "over quota", "garbled", "two answers", "reset", "firewall",
+		"malformed", "refused attachments", "throttled", "over quota", "garbled", "two results", "reset", "firewall",
 		"unavailable", "", " ", "two\nlines", "end\n", strings.Repeat("x", wire.ProofBytesMax+1), getsOtherDigest,
 	} {
 		synctest.Test(t, func(t *testing.T) {
