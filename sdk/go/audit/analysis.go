@@ -28,8 +28,9 @@ type Calls struct {
 	AddedEffects  int64            `json:"added_effects"`  // from the leader's analyses and the declared tools
 }
 
-// replayAnalyses checks the calls among the next entries, and returns how many entries it has covered. It runs before
-// they are applied, so that a later audit does not resume after a false analysis.
+// replayAnalyses replays the leader's analysis of each call in entries, and returns how many of the entries may now be
+// applied. It stops early at a call that needs a different policy. It runs before the entries are applied, so that a
+// later audit does not resume after a false analysis.
 func (a *audit) replayAnalyses(ctx context.Context, entries []*entry.Entry) (covered int, err error) {
 	policy := a.machine.Policy()
 	for i, entry := range entries {
@@ -37,7 +38,8 @@ func (a *audit) replayAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 			continue
 		}
 
-		// An entry before this one changes the rules. If there is none, the state machine refuses this one.
+		// The call was analyzed under another policy, so an earlier entry of this batch must activate that. Apply those
+		// entries first. If the call is the first entry, pass it on, and the state machine rejects it.
 		hasOtherRules := policy == nil || (entry.Analysis != nil && entry.Analysis.Policy != policy.ID)
 		if isCall(entry) && hasOtherRules {
 			return max(i, 1), nil
@@ -79,7 +81,8 @@ func (a *audit) readAttachments(ctx context.Context, e *entry.Entry) ([]attachme
 	return attachments, err
 }
 
-// isCall reports whether the entry is a call that the leader would analyze. A mere record is not.
+// isCall reports whether the entry is a transition to computing, which the leader analyzes. A step to any other state
+// is not analyzed.
 func isCall(entry *entry.Entry) bool {
 	if entry.Envelope == nil || entry.Envelope.Payload.Action != action.SessionTransition {
 		return false

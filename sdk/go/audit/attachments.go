@@ -62,6 +62,7 @@ func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (attachments [
 			continue
 		}
 
+		// The source is untrusted, so accept only what the proof has signed, and each digest only once.
 		sum := candidate.Sum()
 		if at := slices.IndexFunc(signed, func(d attachment.Digest) bool { return d.SHA256 == sum }); at >= 0 {
 			attachments = append(attachments, candidate)
@@ -71,11 +72,12 @@ func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (attachments [
 	return attachments, nil
 }
 
-// readPage reads the page that begins at an entry. A refusal is no error, because the callers report each attachment
-// that they lack.
+// readPage buffers the page of attachments that starts at entry from. If the source refuses to serve it, the page is
+// empty and there is no error, because the callers report each attachment that they lack.
 func (a *Attachments) readPage(ctx context.Context, from int64) error {
 	const prunedSkip = 256
 
+	// Unless the response says where the next page starts, no further page is requested.
 	a.page = nil
 	a.end = math.MaxInt64
 	a.isServed = false
@@ -84,6 +86,7 @@ func (a *Attachments) readPage(ctx context.Context, from int64) error {
 	problem, responded := errors.AsType[*wire.Problem](err)
 	switch {
 	case errors.Is(err, merkle.ErrPruned):
+		// Later entries may not be pruned, so try again further on.
 		a.end = from + prunedSkip
 		return nil
 	case responded && problem.Status < http.StatusInternalServerError && !problem.Temporary():

@@ -66,6 +66,7 @@ type Report struct {
 	Document *federation.Document
 }
 
+// audit is the state of one [Run].
 type audit struct {
 	cfg         Config
 	machine     *fsm.Machine
@@ -73,11 +74,11 @@ type audit struct {
 	tree        tlog.Tree
 	latestNote  []byte // latest certificate, as the node sent it
 	checkedSize int64  // size of the last certificate that was checked
-	documentErr error  // why a document could not be read
+	documentErr error  // why fetchDocument failed
 
 	unchecked []wire.Certificate // listed certificates that were not checked yet
-	listedTo  int64              // size of the last one
-	hasMore   bool               // the node has more
+	listedTo  int64              // size of the last certificate taken from the list
+	hasMore   bool               // the node may have more certificates to list
 	report    Report
 
 	attachments *Attachments
@@ -112,7 +113,8 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	return a.report, err
 }
 
-// open reads what to audit, and opens the result of an earlier audit.
+// open asks the node for its region and latest checkpoint, and opens the state machine on the store, which may hold an
+// earlier audit. If it succeeds, the caller must close a.machine.
 func (a *audit) open(ctx context.Context) error {
 	fed, err := a.cfg.Source.Federation(ctx)
 	if err != nil {
@@ -152,8 +154,8 @@ func (a *audit) open(ctx context.Context) error {
 	return nil
 }
 
-// fetchLatestCheckpoint reads the checkpoint up to which the ledger is audited. It can verify the signatures only if the checkpoint
-// names the auditor's document. Otherwise they are checked at the end.
+// fetchLatestCheckpoint reads the checkpoint up to which the ledger is audited, and sets a.tree. It can verify the
+// signatures only if the checkpoint names the auditor's document. Otherwise they are checked at the end.
 func (a *audit) fetchLatestCheckpoint(ctx context.Context) (err error) {
 	a.latestNote, err = a.cfg.Source.Checkpoint(ctx)
 	if errors.Is(err, wire.ErrNotFound) {
@@ -180,8 +182,8 @@ func (a *audit) fetchLatestCheckpoint(ctx context.Context) (err error) {
 	return nil
 }
 
-// originWithoutGeneration returns the origin line of a checkpoint without the region's generation. The active document determines
-// that.
+// originWithoutGeneration returns a checkpoint's origin line without the region's generation, which the active document
+// determines.
 func originWithoutGeneration(c *checkpoint.Checkpoint) string {
 	return checkpoint.Origin(c.Federation(), c.Region())
 }
@@ -203,7 +205,8 @@ func (a *audit) resume(ctx context.Context) error {
 	return errors.Join(err, v.Close())
 }
 
-// continueFrom compares the state of an earlier audit with the node's ledger, and skips the certificates in that state.
+// continueFrom checks that an earlier audit of size entries was of this region, and that the node's ledger extends it.
+// The certificates that it has checked are then skipped.
 func (a *audit) continueFrom(ctx context.Context, earlier *fsm.View, size int64) error {
 	first, err := earlier.Entry(0)
 	if err != nil {
@@ -224,13 +227,14 @@ func (a *audit) continueFrom(ctx context.Context, earlier *fsm.View, size int64)
 	}
 	a.listedTo = a.checkedSize
 
+	// Without new entries, there is no extension to prove. The latest certificate is compared with the state later.
 	if size == a.tree.N {
 		return nil
 	}
 	return a.checkExtends(ctx, earlier, size)
 }
 
-// checkExtends checks that the ledger begins with the entries that an earlier audit executed.
+// checkExtends checks that the node's ledger begins with the size entries that an earlier audit replayed into v.
 func (a *audit) checkExtends(ctx context.Context, v *fsm.View, size int64) error {
 	root, err := v.Ledger().Root(size)
 	if err != nil {
@@ -239,7 +243,8 @@ func (a *audit) checkExtends(ctx context.Context, v *fsm.View, size int64) error
 	return NewTiles(ctx, a.cfg.Source, "", a.tree).CheckExtends(tlog.Tree{N: size, Hash: root})
 }
 
-// fetchDocument gets a federation document for the state machine. If it cannot, it keeps the reason in a.failed.
+// fetchDocument returns the federation document with the given digest, for the state machine. That callback cannot
+// return an error, so a failure is stored in a.documentErr.
 func (a *audit) fetchDocument(ctx context.Context, digest [32]byte) ([]byte, bool) {
 	if d := a.cfg.Document; d != nil && d.Digest() == digest {
 		return d.Canonical(), true
@@ -257,7 +262,8 @@ func (a *audit) fetchDocument(ctx context.Context, digest [32]byte) ([]byte, boo
 	return text, true
 }
 
-// replayLedger executes the ledger from one certificate to the next, and checks each against the result.
+// replayLedger replays the ledger from one certificate to the next, and checks each certificate against the result.
+// Finally, it checks that the auditor's document leads to the latest one.
 func (a *audit) replayLedger(ctx context.Context) error {
 	if a.checkedSize == a.tree.N {
 		return a.recheckLatest()
@@ -284,7 +290,8 @@ func (a *audit) replayLedger(ctx context.Context) error {
 	return a.checkTrustChain()
 }
 
-// replayTo applies entries until the ledger has a size. left has the entries that were read but not applied yet.
+// replayTo applies entries from bundles until the ledger has size entries. remaining holds those that were read but not
+// applied yet, and carries them over to the next call.
 func (a *audit) replayTo(ctx context.Context, size int64, remaining *bundle, bundles <-chan bundle) error {
 	for a.machine.Size() < size {
 		if ctx.Err() != nil {
@@ -307,7 +314,8 @@ func (a *audit) replayTo(ctx context.Context, size int64, remaining *bundle, bun
 	return nil
 }
 
-// replayEntries applies some entries of a bundle, at most up to a size, and removes them from it.
+// replayEntries applies a bundle's first entries, without going past the given ledger size, and removes them from the
+// bundle. The error matches [ErrInvalid] only if the ledger is at fault, and not the store or the network.
 func (a *audit) replayEntries(ctx context.Context, b *bundle, size int64) error {
 	count := min(int64(len(b.entries)), size-a.machine.Size())
 	n, err := a.replayAnalyses(ctx, b.parsed[:count])
@@ -336,7 +344,8 @@ func (a *audit) replayEntries(ctx context.Context, b *bundle, size int64) error 
 	return invalidf("replay failed: %w", err)
 }
 
-// nextCertificate returns the next certificate by size. The last one is the latest.
+// nextCertificate returns the next certificate to check and the ledger size that it covers. It pages through the node's
+// list in ascending order of size, and ends with a.latestNote.
 func (a *audit) nextCertificate(ctx context.Context) (note []byte, size int64, err error) {
 	for {
 		for len(a.unchecked) > 0 {
@@ -348,6 +357,8 @@ func (a *audit) nextCertificate(ctx context.Context) (note []byte, size int64, e
 			}
 
 			a.listedTo = c.Size
+
+			// The audit ends at the checkpoint that it read at the start, so ignore the rest of the list.
 			if c.Size >= a.tree.N {
 				a.unchecked = nil
 				a.hasMore = false
@@ -379,8 +390,9 @@ func (a *audit) nextCertificate(ctx context.Context) (note []byte, size int64, e
 	}
 }
 
-// checkCertificate compares a certificate with the result of the entries up to its size. The document of that time only shows
-// that the history is consistent: [audit.checkTrustChain] decides whether to trust it.
+// checkCertificate verifies a certificate, compares it with the state after size entries, and records it in the state
+// machine. It uses the ledger's own active document, which only shows that the history is consistent:
+// [audit.checkTrustChain] decides whether to trust it.
 func (a *audit) checkCertificate(note []byte, size int64) error {
 	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(note)
 	if err != nil {
@@ -404,6 +416,7 @@ func (a *audit) checkCertificate(note []byte, size int64) error {
 		return err
 	}
 
+	// ApplySeal fails with ErrDiverged if the checkpoint differs from the replayed state.
 	err = a.machine.ApplySeal(&entry.Seal{
 		Number:         number,
 		Origin:         claimed.Origin,
@@ -435,7 +448,8 @@ func (a *audit) checkCertificate(note []byte, size int64) error {
 	return nil
 }
 
-// recheckLatest checks the certificate once more if there are no new entries.
+// recheckLatest is for a ledger without new entries. It verifies the node's latest certificate, and checks that its
+// checkpoint equals the one that the earlier audit ended with.
 func (a *audit) recheckLatest() error {
 	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(a.latestNote)
 	if err != nil {
@@ -464,7 +478,8 @@ func (a *audit) recheckLatest() error {
 	return a.checkTrustChain()
 }
 
-// checkTrustChain returns an error unless the light client gets from the auditor's document to the latest certificate.
+// checkTrustChain returns an error unless a light client can follow the ledger's documents from [Config.Document] to
+// the latest certificate. Without a trusted document, it checks nothing.
 func (a *audit) checkTrustChain() error {
 	d := a.cfg.Document
 	if d == nil {

@@ -29,8 +29,8 @@ type bundle struct {
 	err     error // why there are no more entries
 }
 
-// readAhead reads the bundles of a tree from an entry on. The channel closes early only after an error or when the
-// context ends. The caller must call stop.
+// readAhead starts a goroutine that reads and verifies the tree's bundles, beginning at entry index from. The channel
+// closes early only after an error or when the context ends. The caller must call stop.
 func readAhead(
 	ctx context.Context, source Source, token string, tree tlog.Tree, from int64,
 ) (_ <-chan bundle, stop func()) {
@@ -45,6 +45,7 @@ func readAhead(
 			base := from / torchwood.TileWidth * torchwood.TileWidth
 			_, b.entries, b.err = tiles.Entries(base / torchwood.TileWidth)
 			if b.err == nil {
+				// A resumed audit may start in the middle of a bundle.
 				b.entries = b.entries[from-base:]
 				b.parse()
 			}
@@ -75,8 +76,8 @@ type Tiles struct {
 	source   Source
 	token    string
 	tree     tlog.Tree
-	cache    map[tlog.Tile][]byte // checked tiles that are needed again: partial ones, and those above level 0
-	fetched  []tlog.Tile          // requested since reading was called
+	cache    map[tlog.Tile][]byte // verified tiles that are needed again: partial ones, and those above level 0
+	fetched  []tlog.Tile          // tiles requested during the current withHashReader call
 	fetchErr error                // why a tile could not be read
 }
 
@@ -250,7 +251,8 @@ func (b *bundle) parse() {
 	}
 }
 
-// withHashReader calls read with the hashes of a tree. If they do not lead to its root, the error names the tiles.
+// withHashReader calls read with a reader whose hashes are verified against the tree's root. If a tile cannot be
+// fetched, it returns that error. Any other error of read matches [ErrInvalid], and names the fetched tiles.
 func (t *Tiles) withHashReader(read func(tlog.HashReader) error) error {
 	t.fetched = nil
 	t.fetchErr = nil
@@ -275,6 +277,8 @@ type hashTiles Tiles
 
 func (*hashTiles) Height() int { return torchwood.TileHeight }
 
+// ReadTiles implements [tlog.TileReader]. It returns the tiles from the cache or the source, and checks only their
+// length.
 func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	data := make([][]byte, len(tiles))
 	for i, t := range tiles {
@@ -297,7 +301,8 @@ func (h *hashTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	return data, nil
 }
 
-// SaveTiles implements [tlog.TileReader]. It is called with checked tiles.
+// SaveTiles implements [tlog.TileReader], which calls it with verified tiles. It caches those that will be needed
+// again.
 func (h *hashTiles) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	for i, t := range tiles {
 		if t.L > 0 || t.W < torchwood.TileWidth {
@@ -321,6 +326,7 @@ func (e *InvalidError) Error() string { return ErrInvalid.Error() + ": " + e.Cau
 // Unwrap returns [ErrInvalid] and the cause.
 func (e *InvalidError) Unwrap() []error { return []error{ErrInvalid, e.Cause} }
 
+// invalidf formats an error that matches [ErrInvalid].
 func invalidf(format string, args ...any) error {
 	return &InvalidError{Cause: fmt.Errorf(format, args...)}
 }

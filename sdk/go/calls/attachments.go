@@ -81,8 +81,8 @@ func (r *Row) ReadAttachments(read ReadFunc) error {
 	return nil
 }
 
-// ReadConversation is [Row.ReadAttachments] for the conversation and the context alone. If their attachment is missing,
-// state is [wire.ArgumentsErased] or [wire.ArgumentsUnavailable].
+// ReadConversation is like [Row.ReadAttachments] but reads only the conversation and the context. If their attachment
+// is missing, state is [wire.ArgumentsErased] or [wire.ArgumentsUnavailable].
 func (r *Row) ReadConversation(read ReadFunc) (state string, err error) {
 	if r.ConversationSum == nil {
 		return "", nil
@@ -117,7 +117,7 @@ func (r *Row) MatchesSession(session string, read ReadFunc) (matches bool, missi
 	return wanted == r.Conversation || wire.HashedName(session) == r.Conversation, missing, err
 }
 
-// ReadArguments is [Row.ReadAttachments] for the arguments alone.
+// ReadArguments is like [Row.ReadAttachments] but reads only the arguments.
 func (r *Row) ReadArguments(read ReadFunc) error {
 	if r.InputSum == nil {
 		return nil
@@ -144,6 +144,7 @@ func (r *Row) ReadArguments(read ReadFunc) error {
 	return nil
 }
 
+// refInOwnEntry returns a reference to the attachment with the given digest in the call's own entry.
 func (r *Row) refInOwnEntry(sum []byte) *Ref {
 	return &Ref{Entry: *r.Entry, Sum: sum, Session: r.Session, Agent: r.AgentID}
 }
@@ -174,8 +175,8 @@ func Shorten(call *wire.Call) {
 	call.Arguments = format.Truncate(call.Arguments, listedArgumentsMax)
 }
 
-// withShortValues returns the JSON of an object in which each long value is a string with its beginning. If that is
-// still too long, a last field counts the omitted ones.
+// withShortValues returns the JSON of an object in which each long value is replaced by a truncated string. If that is
+// still too long, a last field counts the omitted fields.
 func withShortValues(input pci.Value) string {
 	text := []byte{'{'}
 	fields := input.Fields()
@@ -206,11 +207,13 @@ func scalarText(value pci.Value) string {
 	return value.Canonical()
 }
 
+// parseArguments parses the JSON text of an attachment, which may be as large as a whole submission.
 func parseArguments(text string) (pci.Value, error) {
 	return pci.Parse([]byte(text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
 }
 
-// textOrSum returns a text that is in the ledger itself, or else the SHA-256 of its attachment.
+// textOrSum returns a field's text, truncated, if it is in the ledger itself. If the field is a digest, it returns the
+// SHA-256 of the attachment instead.
 func textOrSum(field pci.Value) (text string, sum []byte) {
 	if digest, isAttached := attachment.ParseDigest(field); isAttached {
 		return "", digest.SHA256[:]

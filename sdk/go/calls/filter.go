@@ -43,9 +43,12 @@ func Matches(query *wire.CallQuery, call *wire.Call) bool {
 	return HasEffects(call, query.Effect) && isInPeriod(query, call)
 }
 
-// SessionKey returns the value of [wire.CallQuery.Session] as a row has it, which shortens a conversation's name.
+// SessionKey truncates a value of [wire.CallQuery.Session] as a row truncates a conversation's name, so that the two
+// can be compared.
 func SessionKey(session string) string { return format.Truncate(session, nameBytesMax) }
 
+// isInPeriod reports whether the call's time is at or after query.Since and before query.Until, to the millisecond. A
+// zero Until means no upper bound.
 func isInPeriod(query *wire.CallQuery, call *wire.Call) bool {
 	at, _ := time.Parse(time.RFC3339, call.At) // [Of] has written it
 	isEarly := at.Before(query.Since.Truncate(time.Millisecond))
@@ -84,7 +87,7 @@ func HasEffects(call *wire.Call, wanted string) bool {
 	return !slices.ContainsFunc(strings.Fields(strings.ToLower(wanted)), isMissing)
 }
 
-// EffectWords returns the sorted words by which [wire.CallQuery.Effect] finds some effects.
+// EffectWords returns the sorted, distinct words that [wire.CallQuery.Effect] can match in the given effects.
 func EffectWords(effects []effect.Effect) []string {
 	words := make([]string, 0, 16)
 	for _, one := range effects {
@@ -111,7 +114,7 @@ type SearchWord struct {
 	IsPrefix bool
 }
 
-// SearchWords splits [wire.CallQuery.Text].
+// SearchWords splits [wire.CallQuery.Text] into words. A word that ends in "*" is a prefix.
 func SearchWords(text string) (words []SearchWord) {
 	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return isSeparator(r) && r != '*' }) {
 		if name := strings.ReplaceAll(word, "*", ""); name != "" {
@@ -141,7 +144,7 @@ func HasWords(call *wire.Call, wanted []SearchWord) bool {
 	return true
 }
 
-// Words returns the words in which a text search looks.
+// Words returns the words of a call that a text search can match.
 func Words(call *wire.Call) (words []string) {
 	texts := []string{
 		call.Command, call.Dir, call.Tool, call.AgentID, call.Agent, call.Person, call.Host, call.Rule,
@@ -183,6 +186,7 @@ func appendScalars(texts []string, value pci.Value) []string {
 	return texts
 }
 
+// isSeparator reports whether r separates the words of a text search.
 func isSeparator(r rune) bool {
 	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
 }

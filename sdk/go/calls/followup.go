@@ -32,7 +32,7 @@ type Followup struct {
 	ReasonSum  []byte               `json:"reason_sum,omitempty"`
 }
 
-// FollowupOf returns what an entry says about an earlier call, or nil if that is nothing.
+// FollowupOf returns what an entry says about an earlier call, or nil if it says nothing.
 func FollowupOf(e *entry.Entry) *Followup {
 	if e.Outcome.Ends == 0 {
 		return nil
@@ -60,6 +60,8 @@ func (f *Followup) Overrides() bool {
 	return f.State != outcome.RequestWithdrawn && f.State != outcome.RequestReplaced
 }
 
+// addDecision fills in the followup from an approval.grant or approval.end entry: the request's new state, who decided
+// it, and why.
 func (f *Followup) addDecision(e *entry.Entry) {
 	data := e.Envelope.Payload.Data
 	signer := e.Envelope.Sender.AgentID
@@ -67,6 +69,7 @@ func (f *Followup) addDecision(e *entry.Entry) {
 	case e.Envelope.Payload.Action == action.ApprovalGrant:
 		f.State = outcome.RequestApproved
 	case signer == data.At("agent_id").String():
+		// The agent has ended its own request, so there is no approver.
 		f.State = outcome.RequestWithdrawn
 		return
 	default:
@@ -80,10 +83,12 @@ func (f *Followup) addDecision(e *entry.Entry) {
 	}
 }
 
+// addResult fills in the followup from the step after a call: the call's result and, unless that step is a call itself,
+// its duration, output and model response.
 func (f *Followup) addResult(e *entry.Entry) {
 	f.Result = e.ParentResult()
 
-	// The meta of the next call is about that call.
+	// If the step is another call, its data.meta describes that call and not the earlier one.
 	if e.IsCall() {
 		return
 	}
@@ -96,7 +101,8 @@ func (f *Followup) addResult(e *entry.Entry) {
 	}
 }
 
-// Complete adds the followup that the row awaits, which may be nil, and sets the state of its request at a time.
+// Complete applies the row's followup, which may be nil. It also marks a pending request as expired if its deadline is
+// not after now, and lists the call's entries.
 func (r *Row) Complete(followup *Followup, now time.Time) {
 	switch {
 	case followup == nil:
@@ -125,6 +131,7 @@ func (r *Row) Complete(followup *Followup, now time.Time) {
 	}
 }
 
+// applyResult copies a followup's model response and result into the row, unless the row has its own.
 func (r *Row) applyResult(followup *Followup) {
 	if r.Inference != nil && r.Response == nil {
 		r.Response = followup.Response

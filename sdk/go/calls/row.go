@@ -29,7 +29,7 @@ import (
 const (
 	nameBytesMax = 128 // of a name that the sender chooses
 
-	// claimTolerance is how far the time that a sender claims may be from its entry's without a remark.
+	// claimTolerance is the difference from its entry's time at which a row also shows the time that the sender claims.
 	claimTolerance = time.Minute
 
 	// auditTool is the tool of a step that records the audit of a model's response.
@@ -92,7 +92,8 @@ func Of(recorded *entry.Entry) *Row {
 	return row
 }
 
-// addRule adds the rule or the gate that decided the call, and the effect that mattered.
+// addRule adds the rule or the gate that decided the call, and its main effect: the one that the rule matched, or else
+// the most severe.
 func (r *Row) addRule(e *entry.Entry) {
 	ruling := cmp.Or(e.Outcome.Ruling, &outcome.RuleDecision{})
 	r.Rule = ruling.Rule
@@ -105,6 +106,7 @@ func (r *Row) addRule(e *entry.Entry) {
 		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
 	}
 
+	// If a gate denied the call, show the gate's reason, and list a rule that also matched among the others.
 	if receipt := ReceiptOf(e); r.Verdict == outcome.Denied && !wire.DeniedByRule(receipt) {
 		r.Rule = receipt.Reason
 		r.Gate = wire.GateOf(receipt)
@@ -114,8 +116,9 @@ func (r *Row) addRule(e *entry.Entry) {
 	}
 }
 
-// SetEstablished sets [wire.Call.Established]. A caller that has the constitution passes the tool's declared effect,
-// because the entry does not tell it from an equal one that the sender has signed.
+// SetEstablished sets [wire.Call.Established] to the most severe effect that the region itself found, unless the main
+// effect is of the same kind. A caller that has the constitution passes the tool's declared effect, because the entry
+// does not distinguish it from an equal one that the sender has signed.
 func (r *Row) SetEstablished(e *entry.Entry, declared ...effect.Effect) {
 	found := slices.Concat(declared, e.Outcome.Added, cmp.Or(e.Analysis, &outcome.Analysis{}).Effects)
 	found = slices.DeleteFunc(found, effect.Effect.IsUnknown)
@@ -166,6 +169,7 @@ func (r *Row) addApproval(e *entry.Entry) {
 	}
 }
 
+// addRequest adds the call ID and the state of the approval request that a call refers to, if the call was not allowed.
 func (r *Row) addRequest(e *entry.Entry, ruling *outcome.RuleDecision) {
 	data := e.Envelope.Payload.Data
 	if e.Envelope.Payload.Action == action.MemoryStore {
@@ -225,7 +229,8 @@ func (r *Row) addInput(e *entry.Entry) {
 	}
 }
 
-// addSenderClaims adds what only the sender says. This is the only part of a row that depends on data.meta.
+// addSenderClaims adds what the sender reports in data.meta, which nobody has verified. No other part of a row depends
+// on data.meta.
 func (r *Row) addSenderClaims(recorded *entry.Entry) {
 	meta := MetaOf(recorded)
 	r.Result = recorded.OwnResult()
@@ -265,7 +270,8 @@ func (r *Row) addSenderClaims(recorded *entry.Entry) {
 	}
 }
 
-// describeRecordReason says why the sender has only recorded a call, if it gives a reason beside a rule's name.
+// describeRecordReason explains why the sender only recorded a call instead of enforcing a decision. It returns "" if
+// data.meta gives no reason other than a rule's name.
 func describeRecordReason(meta *wire.CallMeta) string {
 	switch {
 	case meta.Fault != "":
@@ -289,7 +295,8 @@ func (r *Row) addModel(model *wire.ModelMeta, e *entry.Entry) {
 	}
 }
 
-// responseIn returns the response of a model that an entry reports, or nil. model may be nil.
+// responseIn returns the model response that an entry reports, or nil. It counts only if the entry also reports its
+// cost in data.spent. model may be nil.
 func responseIn(model *wire.ModelMeta, e *entry.Entry) *wire.ModelResponse {
 	if _, hasCost := e.Envelope.Payload.Data.Get("spent"); !hasCost || model == nil {
 		return nil

@@ -33,6 +33,7 @@ func (c *Client) GrantList(ctx context.Context) (*wire.Grants, error) {
 		}
 
 		all.Grants = append(all.Grants, page.Grants...)
+		// The pages are read at different times, so the list is only as recent as its oldest page.
 		all.AsOf = min(all.AsOf, page.AsOf)
 		if page.Next == "" {
 			return all, nil

@@ -43,9 +43,9 @@ type Action struct {
 	Amounts map[string]int64 // arguments that count toward limits, in millionths; see [effect.AmountUnit]
 	Cleared []string         // [effect.Condition.ID] of each condition the agent found false; all others apply
 
-	request *attachment.Attachment // what approvers read, if the action only asks
-	result  session.Result         // of a call that has already run
-	took    time.Duration
+	request *attachment.Attachment // the text for approvers; set if the action requests approval
+	result  session.Result         // set by [Recorder.Add] for a call that has already run
+	took    time.Duration          // duration of that call
 }
 
 // Transition returns a payload that moves session id to the given state. A tool call moves it to computing; for any
@@ -74,7 +74,8 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	return payload, err
 }
 
-// callFields returns the fields that describe the call itself, wherever it stands in a session.
+// callFields returns the fields of payload.data that describe the call itself, and do not depend on its position in a
+// session. It omits unset fields.
 func (a Action) callFields() map[string]any {
 	data := map[string]any{}
 	if a.Input != nil {
@@ -107,6 +108,7 @@ func (a Action) callFields() map[string]any {
 	return data
 }
 
+// metaFields returns data.meta: the description and, if the call has already run, its result and duration.
 func (a Action) metaFields() map[string]any {
 	meta := map[string]any{}
 	if a.Description != "" {
@@ -124,14 +126,18 @@ func OpenPayload(id string) (*Payload, error) {
 	return newPayload(action.SessionOpen, map[string]any{"session": id})
 }
 
+// newTransition adds the session and the target state to data, and returns it as a session.transition payload.
 func newTransition(id string, to session.State, data map[string]any) (*Payload, error) {
 	data["session"] = id
+
+	// Computing is the default target.
 	if to != session.Computing {
 		data["to"] = to.String()
 	}
 	return newPayload(action.SessionTransition, data)
 }
 
+// newPayload returns a payload for an action. It converts data with encoding/json.
 func newPayload(action string, data map[string]any) (*Payload, error) {
 	text, err := json.Marshal(data) // Input may have any type
 	p := &Payload{Action: action}

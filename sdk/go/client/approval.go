@@ -68,6 +68,7 @@ func (g Grant) Payload() (*Payload, error) {
 	return &Payload{Action: action.ApprovalGrant, Data: data}, nil
 }
 
+// effectFields converts effects to the list in data.effects.
 func effectFields(effects []effect.Effect) []any {
 	list := make([]any, 0, len(effects))
 	for _, e := range effects {
@@ -98,6 +99,7 @@ func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender
 	return c.signAndSubmit(ctx, &Payload{Action: action.ApprovalEnd, Data: data}, s)
 }
 
+// signAndSubmit signs a payload with [Client.Complete] and submits it. A denial is a receipt, not an error.
 func (c *Client) signAndSubmit(ctx context.Context, p *Payload, s Sender) (*outcome.Receipt, error) {
 	proof, err := c.Complete(ctx, p, s)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 
 const (
 	inboxPageSize = 10
-	inboxPagesMax = 1024 // ends the responses of a node that names further pages forever
+	inboxPagesMax = 1024 // stops a node that paginates forever
 	inboxShares   = 5    // the number of flooding agents that it takes to fill a list
 )
 
@@ -50,6 +50,7 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 		return a, &wire.Request{Call: call}, nil
 	}
 
+	// An approved call references its approval instead of requesting one.
 	if err == nil && request.State == outcome.RequestApproved {
 		a.request = nil
 		a.Approval = call
@@ -57,7 +58,8 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 	return a, request, err
 }
 
-// requestText returns what approvers read. Its digest is the call's id.
+// requestText returns the attachment that approvers read, with the call's tool and arguments. Its digest is the call
+// ID. The salt is derived from the key and the whole call, so the same call always has the same ID.
 func (a Action) requestText(s Sender) (*attachment.Attachment, error) {
 	if s.Key == nil {
 		return nil, errors.New("a key is required")
@@ -69,7 +71,7 @@ func (a Action) requestText(s Sender) (*attachment.Attachment, error) {
 	// Approvers do not see the description, so rewording it must not evade a rejection or the warning about a repeat.
 	a.Description = ""
 
-	// An approval binds the directories and the form of the input, so with others this is another call.
+	// An approval binds the directories and the form of the input, so changing them makes it a different call.
 	isPlain := s.Attachments == AttachmentsPlain
 	whole, wholeErr := json.Marshal([]any{a.callFields(), cmp.Or(s.Directories, WorkingDirectories()), isPlain})
 	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})
@@ -77,8 +79,8 @@ func (a Action) requestText(s Sender) (*attachment.Attachment, error) {
 		return nil, err
 	}
 
-	// Ed25519 signs the same message in the same way. So a later process finds the same id without storing anything,
-	// and nobody else can test a guess of the input against that id.
+	// Ed25519 signatures are deterministic. So a later process derives the same ID without storing anything, and nobody
+	// without the key can test a guess of the input against that ID.
 	signature, err := s.Key.Sign(fmt.Appendf(nil, "bizra salt of a request\n%x", sha256.Sum256(whole)))
 	return &attachment.Attachment{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
 }
@@ -91,10 +93,13 @@ func (a Action) requestText(s Sender) (*attachment.Attachment, error) {
 // was used or is no longer valid, the request was withdrawn, or the denial is more than a day old.
 func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Signer) (*wire.Request, error) {
 	what := "read status of call " + wire.ShortID(call)
-	found, err := getWithKey[wire.Request](ctx, c, what, "/v1/agents/"+escape(agentID)+"/requests/"+escape(call), nil, key)
+	path := "/v1/agents/" + escape(agentID) + "/requests/" + escape(call)
+	found, err := getWithKey[wire.Request](ctx, c, what, path, nil, key)
 	if err != nil {
 		return nil, err
 	}
+
+	// Approvers sign the call ID, so the node must not substitute another call or another text.
 	if found.Call != call {
 		return nil, fmt.Errorf("%s: the node responded with a different call", what)
 	}
@@ -150,7 +155,8 @@ func (c *Client) InboxPage(
 		query.Set("after", page.Next)
 		query.Del("skip")
 
-		// Only a full page is certain to end at the agent of its last request.
+		// Skip the remaining requests of an agent that has exceeded its share. Only a full page is certain to end at
+		// the agent of its last request.
 		if endsInFlood && len(page.Requests) == inboxPageSize {
 			query.Set("skip", "agent")
 		}
@@ -168,9 +174,11 @@ type inboxCollector struct {
 	omitted      bool
 }
 
+// isFull reports whether more pages cannot change the result: the list is full, and a request has been omitted.
 func (p *inboxCollector) isFull() bool { return p.omitted && len(p.requests) >= p.countMax }
 
-// add takes the requests that fit, and reports whether the agent of the last one has more than its share.
+// add verifies the requests of a page, and keeps those that fit in the list and in their agent's share of it. floods
+// reports whether the agent of the last request has exceeded its share.
 func (p *inboxCollector) add(page []wire.Request) (floods bool, _ error) {
 	for i := range page {
 		if err := page[i].Verify(); err != nil {
@@ -189,6 +197,7 @@ func (p *inboxCollector) add(page []wire.Request) (floods bool, _ error) {
 	return floods, nil
 }
 
+// values returns the query parameters for the first page.
 func (q *InboxQuery) values() url.Values {
 	query := url.Values{"limit": {strconv.Itoa(inboxPageSize)}}
 	if q.Approver != nil {
@@ -203,17 +212,17 @@ func (q *InboxQuery) values() url.Values {
 	return query
 }
 
-// getWithKey is [get] with the proof of a key, or [getWithOwnKeys] if key is nil.
-func getWithKey[T any](ctx context.Context, c *Client, what, path string, query url.Values, key pci.Signer) (*T, error) {
+// getWithKey is [get], authenticated with a key token. If key is nil, it is [getWithOwnKeys].
+func getWithKey[T any](ctx context.Context, c *Client, what, path string, q url.Values, key pci.Signer) (*T, error) {
 	if key == nil {
-		return getWithOwnKeys[T](ctx, c, what, path, query)
+		return getWithOwnKeys[T](ctx, c, what, path, q)
 	}
 
 	token, err := c.newKeyToken(ctx, key)
 	if err != nil {
 		return nil, err
 	}
-	return get[T](ctx, c.WithToken(token), what, path, query)
+	return get[T](ctx, c.WithToken(token), what, path, q)
 }
 
 // GrantFor returns a single-use approval for a request that expires at until. Pass it to [Client.Approve]. The approval

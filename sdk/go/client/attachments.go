@@ -47,7 +47,8 @@ func DeriveSalt(seed [32]byte, text string) attachment.Attachment {
 	return attachment.Attachment{Salt: [32]byte(mac.Sum(nil)), Text: text}
 }
 
-// detachFreeText handles the payload's free text in a mode of [Sender.Attachments]. It returns the attachments to send.
+// detachFreeText applies a mode of [Sender.Attachments] to the payload's free text. It returns the payload to sign and
+// the attachments to send with it.
 func (p *Payload) detachFreeText(mode string) (*Payload, []attachment.Attachment, error) {
 	switch mode {
 	case "", AttachmentsBeside, AttachmentsNone:
@@ -63,7 +64,8 @@ func (p *Payload) detachFreeText(mode string) (*Payload, []attachment.Attachment
 		return p, attachments, err
 	}
 
-	// A region requires the attachment of an input's digest, so a private input has a form of its own.
+	// With AttachmentsNone, no attachment is sent. A region rejects a call whose input is a digest without its
+	// attachment, so the input is marked as private instead.
 	input := attachment.Find(attachments, p.Data.At("input"))
 	if input == nil {
 		return p, nil, nil
@@ -80,7 +82,7 @@ func (p *Payload) detachFreeText(mode string) (*Payload, []attachment.Attachment
 	return &private, nil, err
 }
 
-// freeTextFields returns the fields of payload.data that may have a digest instead of a text.
+// freeTextFields returns the fields of an action's payload.data that hold free text, and can be detached.
 func freeTextFields(actionName string) []string {
 	if actionName == action.SessionTransition {
 		return []string{"reason", "input", "folders", "meta.description", "meta.rationale"}
@@ -109,6 +111,7 @@ func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Attachment, e
 	return &changed, d.attachments, nil
 }
 
+// dataTypicalBytes is the initial capacity of a detacher's buffer.
 const dataTypicalBytes = 1536
 
 // detacher copies payload.data, with digests in place of free text.
@@ -118,7 +121,8 @@ type detacher struct {
 	seed        [32]byte // see [Action.Seed]
 }
 
-// copyObject copies the object at a path. The names of the fields to detach are relative to it.
+// copyObject appends a copy of the object v, in which digests replace the named fields. names are relative to v. path
+// is the dotted prefix of v within payload.data, such as "meta.".
 func (d *detacher) copyObject(v pci.Value, path string, names []string) error {
 	d.data = append(d.data, '{')
 	for i, field := range v.AppendFields(make([]pci.Field, 0, 16)) {
@@ -147,7 +151,8 @@ func (d *detacher) copyObject(v pci.Value, path string, names []string) error {
 	return nil
 }
 
-// nestedNames returns the names that lead into a field, relative to it.
+// nestedNames returns the dotted names that point into an object field, without its prefix. For the field meta,
+// "meta.description" becomes "description".
 func nestedNames(field pci.Field, names []string) (inner []string) {
 	if field.Value.Kind() != pci.ObjectKind {
 		return nil
@@ -162,19 +167,21 @@ func nestedNames(field pci.Field, names []string) (inner []string) {
 	return inner
 }
 
-// appendDigest appends the salted digest of a value, and collects its attachment. It copies a value that is empty or is a
-// digest.
+// appendDigest appends the salted digest of a value, and collects the value as an attachment. A value that is empty,
+// null, already a digest or private is copied unchanged.
 func (d *detacher) appendDigest(name string, v pci.Value) error {
 	attached := attachment.Attachment{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {
 		attached.Text = v.Canonical()
 	}
+
 	_, isDetached := attachment.ParseDigest(v)
 	if attached.Text == "" || v.Kind() == pci.NullKind || isDetached || attachment.IsPrivate(v) {
 		d.data = v.AppendCanonical(d.data)
 		return nil
 	}
 
+	// An approval is bound to the digests, so a call that has a seed must get the same salts each time.
 	if d.seed == [32]byte{} {
 		_, _ = rand.Read(attached.Salt[:]) // it never fails
 	} else {

@@ -45,12 +45,12 @@ type Batch struct {
 	SignOnly bool        // report the signed proofs without submitting them
 	Report   func(BatchResult) error
 
-	fetched  *Context // from the region; nil until it is needed
-	chains   map[string]chain
-	denials  map[string]*denialRun // of the sessions whose latest step was not accepted
-	items    []*item               // not reported yet, in order; all are steps of chains, or none is
+	fetched  *Context              // read from the region; nil until it is needed
+	chains   map[string]chain      // by session
+	denials  map[string]*denialRun // by session, while its latest step is not accepted
+	items    []*item               // not reported yet, in order; either all or none are chain steps
 	signErr  *BatchItemError       // first step that could not be signed
-	fatalErr error                 // why results could not be got or reported
+	fatalErr error                 // sending or reporting has failed, which ends the batch
 	added    int
 	reported int
 }
@@ -60,16 +60,17 @@ type chain = Chain[*item]
 // item is one proof of a batch.
 type item struct {
 	BatchResult
-	number        int      // from 1
+	number        int      // position in the input, starting at 1
 	step          *Payload // nil unless it is signed in a chain
-	retriedPolicy bool     // it was signed again once, under a newer policy
-	done          bool
+	retriedPolicy bool     // it has been re-signed once after a policy mismatch
+	done          bool     // its result is final
 
-	effects    []effect.Effect // that [client.Sender.Effects] returned
+	effects    []effect.Effect // the cached result of [Sender.Effects]
 	hasEffects bool
 }
 
-// withCachedEffects returns a sender that derives the step's effects only once, because that may search the disk.
+// withCachedEffects returns a copy of sender that derives the step's effects only once, even if the step is re-signed,
+// because that may search the disk.
 func (it *item) withCachedEffects(sender Sender) Sender {
 	derive := sender.Effects
 	if derive == nil {
@@ -116,6 +117,8 @@ func (b *Batch) Add(ctx context.Context, p *Payload) error {
 	if err != nil {
 		return err
 	}
+
+	// The proof is not submitted, so the region cannot report it as the tip. Make later steps build on it.
 	if b.SignOnly && p.Session() != "" {
 		b.chainOf(p.Session()).Reset(wire.Tip{Head: fmt.Sprintf("%x", proof.Digest())})
 	}
@@ -134,8 +137,8 @@ func (b *Batch) Submit(ctx context.Context, p *Payload) error {
 	return err
 }
 
-// flushChains settles the steps before a proof that is not in a chain. It may depend on them, and may change their
-// sessions.
+// flushChains sends the queued steps and forgets the chains, before a proof that is not part of a chain is added. That
+// proof may depend on the steps, and may change their sessions.
 func (b *Batch) flushChains(ctx context.Context) (err error) {
 	if !b.SignOnly && (len(b.items) == 0 || b.items[0].step != nil) {
 		err = b.Flush(ctx)
@@ -144,6 +147,8 @@ func (b *Batch) flushChains(ctx context.Context) (err error) {
 	return err
 }
 
+// addStep queues a step that will be signed in its chain. It first flushes any queued signed envelopes, because the
+// queue holds only one kind of item.
 func (b *Batch) addStep(ctx context.Context, it *item) error {
 	if len(b.items) > 0 && b.items[0].step == nil {
 		if err := b.Flush(ctx); err != nil {
@@ -153,6 +158,7 @@ func (b *Batch) addStep(ctx context.Context, it *item) error {
 	return b.add(ctx, it)
 }
 
+// add numbers and queues an item. It flushes if the queue fills a request, or at once with SignOnly.
 func (b *Batch) add(ctx context.Context, it *item) error {
 	b.added++
 	it.number = b.added
@@ -163,6 +169,7 @@ func (b *Batch) add(ctx context.Context, it *item) error {
 	return nil
 }
 
+// chainOf returns a session's chain, which it creates on first use.
 func (b *Batch) chainOf(session string) chain {
 	if b.chains == nil {
 		b.chains = map[string]chain{}
@@ -180,6 +187,7 @@ func (b *Batch) Flush(ctx context.Context) error {
 		b.signSteps(ctx)
 		err := b.sendSigned(ctx)
 		if err != nil {
+			// Keep only the items with a result, so that those are still reported.
 			b.items = slices.DeleteFunc(b.items, func(it *item) bool { return !it.done })
 		}
 
@@ -204,8 +212,8 @@ func (b *Batch) Flush(ctx context.Context) error {
 	return b.fatalErr
 }
 
-// signSteps signs the steps for which their chains have room. It drops the unsigned steps from the first one that cannot be
-// signed.
+// signSteps signs the queued steps for which their chains have room. If a step cannot be signed, it records the error
+// in b.signErr, and drops that step and all later unsigned ones.
 func (b *Batch) signSteps(ctx context.Context) {
 	b.items = slices.DeleteFunc(b.items, func(it *item) bool {
 		if it.Submission != nil || it.done {
@@ -226,15 +234,19 @@ func (b *Batch) signSteps(ctx context.Context) {
 // signStep signs a step at the end of its session's chain. If the chain has no room, the step stays unsigned.
 func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 	steps := b.chainOf(it.step.Session())
+	// An empty tip makes the code below read the session again.
 	if steps.Outdated() {
 		steps.Reset(wire.Tip{})
 	}
 
-	// Denials come in runs, and each one would waste all steps that were signed ahead of it.
+	// Denials come in runs, and each one invalidates all steps that were signed on top of it. So after a denial, only
+	// one step is pending at a time.
 	denied := b.denials[it.step.Session()]
 	if steps.Available() == 0 || (denied != nil && len(steps.Pending()) > 0) {
 		return nil
 	}
+
+	// The chain does not know the session's tip yet. If the session does not exist, a tool call opens it.
 	if it.step.BuildsOnHead() && steps.Ahead().Head == "" {
 		if b.Region == nil {
 			return fmt.Errorf("signing this step requires the head of session %s, but %w",
@@ -271,11 +283,13 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 	return err
 }
 
+// signPayload completes and signs a payload. It refuses memory actions.
 func (b *Batch) signPayload(ctx context.Context, p *Payload, sender Sender) (*Proof, error) {
-	// Guarded agents may run `bizra submit`, which knows no projects.
+	// Guarded agents may run `bizra submit`, which does not know which project's memories they may change.
 	if p.Action == action.MemoryStore || p.Action == action.MemoryForget {
 		return nil, fmt.Errorf("%s cannot be signed here: use `bizra memory`, its agent tools, or an SDK", p.Action)
 	}
+
 	known, err := b.signingContext(ctx)
 	if err != nil {
 		return nil, err
@@ -283,11 +297,14 @@ func (b *Batch) signPayload(ctx context.Context, p *Payload, sender Sender) (*Pr
 	return Complete(p, sender, known)
 }
 
+// signingContext returns [Batch.Known], or else the context that it reads from the region and caches.
 func (b *Batch) signingContext(ctx context.Context) (Context, error) {
 	if b.Known != nil {
 		return *b.Known, nil
 	}
+
 	if b.fetched == nil {
+		// A [Client] can authenticate with the sender's key, which the region may require for the constitution.
 		fetch := b.Region.Context
 		if client, isClient := b.Region.(*Client); isClient {
 			fetch = func(ctx context.Context) (Context, error) { return client.signingContext(ctx, b.Sender) }
@@ -303,7 +320,8 @@ func (b *Batch) signingContext(ctx context.Context) (Context, error) {
 	return *b.fetched, nil
 }
 
-// sendSigned sends the signed items that are not done, and takes their results.
+// sendSigned submits the signed items that are not done, stores their results, and settles their chains. With SignOnly,
+// it only marks the items as done.
 func (b *Batch) sendSigned(ctx context.Context) error {
 	var sent []*item
 	var lines [][]byte
@@ -340,10 +358,11 @@ func (b *Batch) sendSigned(ctx context.Context) error {
 	return nil
 }
 
-// settleChain finds the steps of a session whose results are not their own, and has them sent or signed again.
+// settleChain passes a session's results to its chain. If a step's result is not final, for example because it was
+// caused by an earlier step, the step is queued to be resent or re-signed.
 func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 	var undecided *wire.ProofResult // of the first step that the region did not decide
-	isRetrying := false             // an earlier step is sent or signed again
+	isRetrying := false             // an earlier step will be resent or re-signed
 
 	steps := b.chains[session]
 	for _, settled := range steps.Settle(results, time.Now()) {
@@ -362,11 +381,12 @@ func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 			// The earlier step's problem explains more than this step's own refusal.
 			it.ProofResult = *undecided
 		case settled.Status == Dead && settled.Follows, settled.Status == Invalid && isRetrying:
-			// The parent made no node. Sign the step again, on the last accepted one. An invalid step waits for its
-			// turn too, because it has the result of the call before it.
+			// The parent was not accepted, so re-sign the step on the last accepted one. An invalid step is also queued
+			// again behind a retried one, because it carries the result of the call before it.
 			it.Submission = nil
 			it.done = false
 		case pci.CodeOf(settled.Err()) == pci.RejectPolicyMismatch && mayUseNewPolicy:
+			// The policy has changed. Read it again and re-sign the step, but only once. Effects depend on the policy.
 			it.Submission = nil
 			it.done = false
 			it.retriedPolicy = true
@@ -374,6 +394,7 @@ func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 			b.fetched = nil
 		}
 
+		// Denials must be tracked in input order, so stop at the first step whose result is still open.
 		isRetrying = isRetrying || !it.done
 		if !isRetrying {
 			b.trackDenial(it, steps.Tip())

@@ -36,11 +36,11 @@ func (e *BatchItemError) Unwrap() error { return e.Err }
 // If an item is valid JSON but cannot be submitted, the error is a [*BatchItemError], which may match [ErrNoProof],
 // [ErrNoKey], or [ErrOffline].
 func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int, offset int64)) error {
-	var flushBeforeReadErr error
+	var sendErr error
 	flushThenRead := readerFunc(func(p []byte) (int, error) {
-		flushBeforeReadErr = b.Flush(ctx)
-		if flushBeforeReadErr != nil {
-			return 0, flushBeforeReadErr
+		sendErr = b.Flush(ctx)
+		if sendErr != nil {
+			return 0, sendErr
 		}
 		return in.Read(p)
 	})
@@ -48,6 +48,7 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 
 	dec := json.NewDecoder(limited)
 	for itemNumber := 1; ; itemNumber++ {
+		// The limit applies to each object, not to the whole stream.
 		limited.N = itemBytesMax
 		var text json.RawMessage
 		err := dec.Decode(&text)
@@ -56,8 +57,8 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 		}
 
 		switch {
-		case flushBeforeReadErr != nil:
-			return flushBeforeReadErr
+		case sendErr != nil:
+			return sendErr
 		case errors.Is(err, io.EOF) && itemNumber == 1 && !b.SignOnly:
 			return errors.New("input is empty: provide one JSON object per line")
 		case errors.Is(err, io.EOF):
@@ -80,10 +81,13 @@ func (b *Batch) Read(ctx context.Context, in io.Reader, progress func(number int
 	}
 }
 
+// readerFunc adapts a function to [io.Reader].
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
+// addJSON adds one JSON object of the input to the batch, as a signed envelope or a bare payload, depending on its
+// fields. data must not be empty.
 func (b *Batch) addJSON(ctx context.Context, data []byte) error {
 	if data[0] != '{' {
 		return errors.New("not a JSON object: provide one object per line, not an array")

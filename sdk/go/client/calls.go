@@ -20,7 +20,7 @@ func callQueryValues(q wire.CallQuery) url.Values {
 		"agent", q.Agent, "person", q.Person, "verdict", q.Verdict, "effect", q.Effect, "by", q.By,
 		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
 		"since", timeParam(q.Since), "until", timeParam(q.Until),
-		"before", numberParam(q.Before), "after", numberParam(q.After), "limit", numberParam(q.Limit),
+		"before", intParam(q.Before), "after", intParam(q.After), "limit", intParam(q.Limit),
 	)
 }
 
@@ -92,6 +92,7 @@ func (c *Calls) Models(ctx context.Context) (*wire.Models, error) {
 	})
 }
 
+// timeSeriesRequest returns a request for values between since and until, in buckets of length step.
 func (c *Calls) timeSeriesRequest(path string, since, until time.Time, step time.Duration) request {
 	return request{
 		path:  path,
@@ -102,7 +103,7 @@ func (c *Calls) timeSeriesRequest(path string, since, until time.Time, step time
 
 type indexLagKey struct{}
 
-// indexLagHandler says what a request does with a response from an index that is behind.
+// indexLagHandler is the context value that [OnIndexLag] and [AwaitIndex] set.
 type indexLagHandler struct {
 	report     func(wire.IndexLag)
 	shouldWait bool
@@ -130,7 +131,8 @@ const (
 	indexStallMax     = time.Minute
 )
 
-// doIndexed is [Client.do] for a request that an index may answer. It follows [OnIndexLag] and [AwaitIndex].
+// doIndexed is [Client.do] for a request that the node may serve from an index. If the index lags behind the ledger, it
+// reports the lag or polls until it is gone, as [OnIndexLag] or [AwaitIndex] has specified in ctx.
 func (c *Client) doIndexed(ctx context.Context, r request) (*response, error) {
 	handler, hasHandler := ctx.Value(indexLagKey{}).(indexLagHandler)
 	smallestLag := int64(math.MaxInt64)
@@ -150,6 +152,7 @@ func (c *Client) doIndexed(ctx context.Context, r request) (*response, error) {
 			return resp, nil
 		}
 
+		// Keep waiting only while the index makes progress.
 		if lag.Entries < smallestLag {
 			smallestLag = lag.Entries
 			shrankAt = time.Now()
@@ -164,6 +167,7 @@ func (c *Client) doIndexed(ctx context.Context, r request) (*response, error) {
 	}
 }
 
+// indexLagOf parses the lag headers of a response. isBehind is false if there are none.
 func indexLagOf(header http.Header) (lag wire.IndexLag, isBehind bool) {
 	entries, err := strconv.ParseInt(header.Get(wire.HeaderIndexBehind), 10, 64)
 	age, _ := strconv.ParseInt(header.Get(wire.HeaderIndexAge), 10, 64) // a node sends both headers or neither

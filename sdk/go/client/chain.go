@@ -90,8 +90,8 @@ type stepChain[T any] struct {
 	links        []Link[T]
 	sent         bool // the region may have seen the links, so nothing is signed until all are settled
 	outdated     bool
-	halvings     int  // how often the batch is halved
-	mispredicted bool // the present batch had an unexpected result
+	halvings     int  // the batch size is wire.BatchLinesMax >> halvings
+	mispredicted bool // the current batch had an unexpected result
 }
 
 // Step is a step for [Chain.Sign].
@@ -188,8 +188,8 @@ func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Lin
 	return l, nil
 }
 
-// attachToChain returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is
-// unknown.
+// attachToChain returns a copy of a step's payload that builds on the end of the chain, and the session state that the
+// step leads to. The state is "" for a rollback, because it is unknown.
 func (c *stepChain[T]) attachToChain(next Step[T]) (_ *Payload, state string, err error) {
 	payload := *next.Payload
 	switch {
@@ -203,6 +203,8 @@ func (c *stepChain[T]) attachToChain(next Step[T]) (_ *Payload, state string, er
 
 	// [Complete] replaces an empty head by the digest of the federation document.
 	payload.StateHash = new(c.ahead.Head)
+
+	// A branch or a merge keeps its parent's state.
 	if payload.Action == action.SessionBranch || payload.Action == action.SessionMerge {
 		return &payload, c.ahead.State, nil
 	}
@@ -229,6 +231,7 @@ func (c *stepChain[T]) Restore(id T, submission []byte) error {
 	return nil
 }
 
+// newLink returns the link for a signed envelope.
 func newLink[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	digest := env.Digest()
 	l := Link[T]{
@@ -284,9 +287,9 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 	return settlements
 }
 
-// statusInBatch corrects [stepChain.stepStatus] by what became of the link's parent, and may mark the chain as
-// outdated. neverNode has the digest of every earlier link of the batch, with true if that link can no longer become a
-// node. For follows, see [Settlement.Follows].
+// statusInBatch returns a link's status, given its own result and what happened to its parent in the same batch. It may
+// mark the chain as outdated. neverNode has the digest of every earlier link of the batch, with true if that link can
+// no longer be accepted. For follows, see [Settlement.Follows].
 func (c *stepChain[T]) statusInBatch(
 	link *Link[T], result wire.ProofResult, neverNode map[string]bool, now time.Time,
 ) (status StepStatus, follows bool) {
@@ -328,9 +331,11 @@ func (c *stepChain[T]) advanceTip(link *Link[T], receipt *outcome.Receipt) {
 	}
 }
 
-// halvingsMax leaves room for two steps, such as a call and the closing of its session.
+// halvingsMax leaves room for two steps in a batch, such as a call and the closing of its session.
 const halvingsMax = 8
 
+// endBatch prepares the next batch once all links are settled. It halves the batch size after a misprediction and
+// doubles it otherwise, and continues from the confirmed tip.
 func (c *stepChain[T]) endBatch() {
 	if c.mispredicted {
 		c.halvings = min(c.halvings+1, halvingsMax)
@@ -341,18 +346,22 @@ func (c *stepChain[T]) endBatch() {
 	c.mispredicted = false
 }
 
-// futureMax is how long a chain waits for an envelope that a wrong clock has dated ahead. If the clock has been set
-// back by more, the envelope counts as dead: the session will have moved on before the region would accept it.
+// futureMax is how long a chain waits for an envelope whose timestamp is in the future because the clock was wrong. If
+// the clock has been set back by more, the envelope counts as dead: the session will have moved on before the region
+// would accept it.
 const futureMax = 10 * time.Minute
 
-// stepStatus returns the status of an envelope by its own result, as if its parent got an entry before the request.
+// stepStatus classifies an envelope by its own result, assuming that its parent was recorded before the request. It
+// marks the chain as outdated if the policy or the federation document has changed.
 func (c *stepChain[T]) stepStatus(link *Link[T], result wire.ProofResult, now time.Time) StepStatus {
 	code, decided := codeOf(result)
 	switch {
 	case !decided, result.Receipt != nil && checkDigest(result.Receipt, link.digest) != nil:
+		// There is no decision, or the receipt is for another proof and says nothing about this one.
 		return Undecided
 	case code == pci.RejectPolicyMismatch, code == pci.RejectStateMismatch && link.parent == "":
-		c.outdated = true // a new envelope cures these refusals, so their entries do not record the step
+		// Re-signing fixes these denials, so their ledger entries do not count as a record of the step.
+		c.outdated = true
 		return Dead
 	case result.Receipt != nil && result.Receipt.Index != nil:
 		return Recorded
@@ -385,8 +394,8 @@ func codeOf(result wire.ProofResult) (pci.Code, bool) {
 	return 0, false
 }
 
-// isParentNotTip reports whether the region refused a step without an entry, because its parent was not a tip at that
-// moment.
+// isParentNotTip reports whether the region denied a step, without a ledger entry, because its parent was not a tip at
+// that moment.
 func isParentNotTip(result wire.ProofResult) bool {
 	return result.Receipt != nil && result.Receipt.Code == pci.RejectStateMismatch && result.Receipt.Index == nil
 }

@@ -28,9 +28,9 @@ import (
 
 const (
 	responseBytesMax  = wire.BatchLinesMax*(16<<10) + 64<<10 // largest response that a client reads
-	preallocBytesMax  = 1 << 20                              // allocated before a response arrives
+	preallocBytesMax  = 1 << 20                              // largest buffer preallocated from Content-Length
 	problemTextMaxLen = 240
-	problemBytesMax   = 64 << 10 // problem document instead of a stream
+	problemBytesMax   = 64 << 10 // largest error body read in place of an event stream
 )
 
 // Config configures a [Client]. Only URLs is required.
@@ -80,6 +80,7 @@ type Config struct {
 	Keys func() []pci.Signer
 }
 
+// withDefaults returns a copy of c with defaults in place of zero values.
 func (c Config) withDefaults() Config {
 	c.BackoffMin = cmp.Or(c.BackoffMin, 100*time.Millisecond)
 	c.BackoffMax = cmp.Or(c.BackoffMax, 5*time.Second)
@@ -93,7 +94,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// describeNodes names the nodes in an error.
+// describeNodes returns [Config.Name], or else the URLs, for use in an error.
 func (c Config) describeNodes() string { return cmp.Or(c.Name, strings.Join(c.URLs, ", ")) }
 
 // isNodeURL reports whether a URL names a Unix socket or an HTTP server, and has no query or fragment.
@@ -112,6 +113,7 @@ func isNodeURL(u *url.URL) bool {
 	}
 }
 
+// validate checks the URLs and durations. Call it after withDefaults.
 func (c Config) validate() error {
 	if len(c.URLs) == 0 {
 		return errors.New("client: URLs is empty: specify at least one node, such as http://127.0.0.1:8420")
@@ -120,6 +122,7 @@ func (c Config) validate() error {
 	for _, raw := range c.URLs {
 		u, err := url.Parse(raw)
 		if err != nil || !isNodeURL(u) {
+			// Keep a password out of the error.
 			if err == nil {
 				raw = u.Redacted()
 			}
@@ -143,7 +146,7 @@ type Client struct {
 	preferred   atomic.Uint32 // index of the node to try first
 	generations generationTracker
 
-	mu         sync.Mutex // guards sharers
+	mu         sync.Mutex // guards coalescers
 	coalescers map[*endpoint]*coalescer
 }
 
@@ -170,6 +173,8 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
+// newEndpoint returns the endpoint for a node's URL. A Unix socket always gets its own transport, without a proxy. Any
+// other URL uses [Config.HTTPClient] if that is set. Redirects are never followed.
 func (c Config) newEndpoint(node string) endpoint {
 	dialer := net.Dialer{Timeout: 5 * time.Second}
 	t := &http.Transport{
@@ -178,7 +183,7 @@ func (c Config) newEndpoint(node string) endpoint {
 		TLSHandshakeTimeout: 5 * time.Second,
 		MaxIdleConnsPerHost: 16,
 		WriteBufferSize:     64 << 10,         // a shared request in one write
-		IdleConnTimeout:     30 * time.Second, // less than the node's, so that it closes no connection in use
+		IdleConnTimeout:     30 * time.Second, // below the node's, so the node never closes one in use
 	}
 
 	e := endpoint{strings.TrimRight(node, "/"), http.Client{Transport: t}}
@@ -216,19 +221,21 @@ func (c *Client) Close() {
 	}
 }
 
-// currentNode returns the node to try first. Call skip if it fails, so that later requests go to the next one.
+// currentNode returns the node to try first. Call skip if it fails, so that later requests go to the next node. If
+// concurrent requests skip the same node, the client advances only once.
 func (c *Client) currentNode() (node *endpoint, skip func()) {
 	index := c.preferred.Load()
 	next := (index + 1) % uint32(len(c.nodes)) //nolint:gosec // nobody lists 2^32 nodes
 	return &c.nodes[index], func() { c.preferred.CompareAndSwap(index, next) }
 }
 
-// backoff returns the pause before a retry. earlier is the number of pauses so far.
+// backoff returns the exponential delay, with jitter, after the given number of earlier retries.
 func (c *Client) backoff(retries int) time.Duration {
 	limit := periodic.Backoff(c.cfg.BackoffMin, c.cfg.BackoffMax, retries+1)
 	return limit/2 + rand.N(limit/2+1) //nolint:gosec // jitter is no secret
 }
 
+// request describes an HTTP request, independently of the node that receives it.
 type request struct {
 	method        string // "" means GET
 	path          string
@@ -240,19 +247,21 @@ type request struct {
 	bytesMax      int64  // limit for the response; 0 means responseBytesMax
 	isTile        bool
 	acceptsPacked bool // the response may have packed receipts
-	canShare      bool // the body is one proof, which may travel with those of other calls
+	canShare      bool // the body is one proof, which may share a request with other calls
 }
 
+// response is an HTTP response whose body has been read.
 type response struct {
 	status int
 	header http.Header
 	body   []byte
 
-	decoded wire.ProofResult // the receipt in body once it was read, or the caller's line of a shared request
+	decoded wire.ProofResult // caches the receipt in body, or holds the caller's line of a shared request
 }
 
-// do sends a request until it gets a final response. It tries the next node after each failure, and pauses after the
-// last one.
+// do sends a request until it gets a final response, which may have an error status. After a network error or a
+// temporary problem it tries the next node, and it backs off once all nodes have failed. It returns an error if it runs
+// out of retries or time.
 func (c *Client) do(ctx context.Context, req request) (*response, error) {
 	req.method = cmp.Or(req.method, http.MethodGet)
 	start := time.Now()
@@ -264,8 +273,8 @@ func (c *Client) do(ctx context.Context, req request) (*response, error) {
 		if req.canShare {
 			resp, failure = c.coalescerFor(node).attempt(ctx, req)
 
-			// Another call's proof may have caused a failure, so a retry goes alone. But an overloaded node should not
-			// get more requests than before.
+			// Another call's proof may have caused a failure, so the retry is sent separately. The exception is status
+			// 429, because an overloaded node should not get more requests than before.
 			req.canShare = failure == nil && resp.status == http.StatusTooManyRequests
 		} else {
 			resp, failure = c.attempt(ctx, node, req)
@@ -275,7 +284,9 @@ func (c *Client) do(ctx context.Context, req request) (*response, error) {
 		retriesMax := c.cfg.RetriesMax
 		if failure == nil {
 			p := resp.problem()
-			if p == nil || !p.Temporary() || resp.receipt() != nil { // a refusal is final
+
+			// A receipt is a decision, so it is final even if its HTTP status is temporary.
+			if p == nil || !p.Temporary() || resp.receipt() != nil {
 				return resp, nil
 			}
 			failure = p
@@ -305,7 +316,8 @@ func (c *Client) do(ctx context.Context, req request) (*response, error) {
 	}
 }
 
-// retryDelay returns 0 until every node has had its attempt, and then at least as long as the last one asked.
+// retryDelay returns the delay before the next attempt. It is 0 until every node has been tried in this round. Then it
+// is the backoff or the last node's Retry-After, whichever is longer.
 func (c *Client) retryDelay(attempts int, retryAfter time.Duration) time.Duration {
 	if attempts%len(c.nodes) != 0 {
 		return 0
@@ -315,6 +327,7 @@ func (c *Client) retryDelay(attempts int, retryAfter time.Duration) time.Duratio
 	return max(retryAfter, c.backoff(rounds-1))
 }
 
+// sleepBeforeRetry calls [Config.OnPause] and sleeps for delay, or until ctx is done. It does nothing if delay is 0.
 func (c *Client) sleepBeforeRetry(ctx context.Context, delay time.Duration, cause error) {
 	if delay > 0 {
 		c.cfg.OnPause(cause, delay)
@@ -349,17 +362,20 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	}
 
 	res, err := node.http.Do(req)
+
+	// Keep placeholder URLs out of errors.
 	urlErr, isURLError := errors.AsType[*url.Error](err)
 	switch {
 	case isURLError && node.base == socketBase:
-		err = urlErr.Err // it names the socket's path instead of the artificial URL
+		err = urlErr.Err // the inner error names the socket's path
 	case isURLError && c.cfg.Name != "":
-		urlErr.URL = req.URL.Path // the host is made up
+		urlErr.URL = req.URL.Path
 	}
 	return res, err
 }
 
-// attempt sends a request once, and reads the whole response. No HTTP status counts as an error here.
+// attempt sends a request to one node, without retries, and reads the whole response. An HTTP error status is returned
+// as a response, not as an error.
 func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*response, error) {
 	ctx, cancel := progress.WithTimeout(parent, c.cfg.AttemptTimeout)
 	defer cancel()
@@ -385,12 +401,14 @@ func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*re
 	return &response{status: res.StatusCode, header: res.Header, body: text}, nil
 }
 
+// mediaType returns the response's Content-Type without parameters.
 func (r *response) mediaType() string {
 	m, _, _ := mime.ParseMediaType(r.header.Get("Content-Type")) // "" if the type is not valid
 	return m
 }
 
-// checkMediaType returns an error if the response is a problem, or has another media type. "" accepts every type.
+// checkMediaType returns the response's problem if it has one, or an error if its media type is not media. If media is
+// "", every type is accepted.
 func (r *response) checkMediaType(media string) error {
 	if p := r.problem(); p != nil {
 		return p
@@ -402,7 +420,7 @@ func (r *response) checkMediaType(media string) error {
 	return nil
 }
 
-// receipt returns the receipt in the response, or nil.
+// receipt decodes and caches the receipt in the response. It returns nil if there is none.
 func (r *response) receipt() *outcome.Receipt {
 	if r.decoded.Receipt != nil || r.mediaType() != wire.MediaJSON {
 		return r.decoded.Receipt
@@ -415,8 +433,10 @@ func (r *response) receipt() *outcome.Receipt {
 	return r.decoded.Receipt
 }
 
-// problem returns nil for a success. It makes a problem of other errors too, for example those of a proxy.
+// problem returns the error that the response reports, or nil for a success. If an error response is not a problem
+// document, as with a proxy's, it builds one from the status and the start of the body.
 func (r *response) problem() *wire.Problem {
+	// A shared request can succeed although the caller's own line is a problem.
 	if r.status >= 200 && r.status < 300 {
 		return r.decoded.Problem
 	}
@@ -437,7 +457,7 @@ func (r *response) problem() *wire.Problem {
 	return &wire.Problem{Type: "about:blank", Title: http.StatusText(r.status), Status: r.status, Detail: detail}
 }
 
-// escape returns a text as a path segment. It also escapes "." and "..", which a server would take for directories.
+// escape escapes a URL path segment. It also escapes "." and "..", which a server would resolve as relative paths.
 func escape(segment string) string {
 	if segment == "." || segment == ".." {
 		return strings.ReplaceAll(segment, ".", "%2E")

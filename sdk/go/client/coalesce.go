@@ -26,22 +26,22 @@ const (
 	gatherMax = 20 * time.Millisecond
 )
 
-// errSendSeparately means that only a request of its own can get a call its response.
+// errSendSeparately means that a call must send its own request to get its response.
 var errSendSeparately = errors.New("the proof must be sent in a separate request")
 
-// coalescer gathers the calls of one client to one node.
+// coalescer combines one client's concurrent submissions to one node into shared requests.
 type coalescer struct {
 	client *Client
 	node   *endpoint
 
 	mu        sync.Mutex // guards the fields below
-	active    int        // calls in attempt
-	expected  int        // the recent peak of active; a request with as many calls waits for no more
+	active    int        // number of calls that are in attempt
+	expected  int        // recent peak of active; a request with this many calls is sent at once
 	roundTrip time.Duration
-	gathering *sharedRequest // or nil
+	gathering *sharedRequest // the request that new calls join; may be nil
 }
 
-// sharedRequest is one request for several calls. sharer.mu guards the fields above done.
+// sharedRequest is one request for several calls. coalescer.mu guards the fields above done.
 type sharedRequest struct {
 	calls  []*sharedCall // those that still wait
 	bytes  int
@@ -53,13 +53,15 @@ type sharedRequest struct {
 	err      error
 }
 
+// sharedCall is one caller's part of a shared request.
 type sharedCall struct {
 	request *sharedRequest
 	proof   []byte // belongs to the caller, so it is read only while the call waits
 	result  []byte // its line of the response, or nil
 }
 
-// coalescerFor returns the sharer for a node. Clients with different tokens have the same nodes, but their own sharers.
+// coalescerFor returns the coalescer for a node, which it creates on first use. Clients with different tokens share
+// their nodes, but not their coalescers.
 func (c *Client) coalescerFor(node *endpoint) *coalescer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,8 +75,8 @@ func (c *Client) coalescerFor(node *endpoint) *coalescer {
 	return c.coalescers[node]
 }
 
-// needsContext reports whether a request may depend on the values in its caller's context. A transport of the user
-// may take a trace or a credential from there, and one request cannot carry those of several callers.
+// needsContext reports whether a request may depend on the values in its caller's context. A custom transport may read
+// a trace or a credential from it, and one request cannot carry those of several callers.
 func (e *endpoint) needsContext(ctx context.Context) bool {
 	transport := e.http.Transport
 	if transport == nil {
@@ -85,7 +87,8 @@ func (e *endpoint) needsContext(ctx context.Context) bool {
 	return !standard || httptrace.ContextClientTrace(ctx) != nil
 }
 
-// attempt is [Client.attempt] for a request with one proof.
+// attempt is [Client.attempt] for a request with one proof. If possible, the proof shares a request with those of
+// concurrent calls.
 func (c *coalescer) attempt(ctx context.Context, r request) (*response, error) {
 	// A line break would shift the responses of the other calls, and so would an empty last line.
 	isLine := bytes.IndexByte(r.body, '\n') < 0 && len(bytes.TrimSpace(r.body)) > 0
@@ -142,6 +145,7 @@ func (c *coalescer) join(proof []byte) *sharedCall {
 	return call
 }
 
+// leave ends a call that [coalescer.join] has counted as active.
 func (c *coalescer) leave() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,7 +153,7 @@ func (c *coalescer) leave() {
 	c.active--
 }
 
-// abandon takes a call out of its request. The request ends when nobody waits for it.
+// abandon removes a canceled call from its request. It cancels the request if no other call waits for it.
 func (c *coalescer) abandon(call *sharedCall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,7 +167,8 @@ func (c *coalescer) abandon(call *sharedCall) {
 	}
 }
 
-// startGathering begins the next request. The caller must hold mu.
+// startGathering starts a new shared request, and the timer that sends it if it does not fill up first. The caller must
+// hold mu.
 func (c *coalescer) startGathering() {
 	shared := &sharedRequest{done: make(chan struct{})}
 	c.gathering = shared
@@ -173,13 +178,15 @@ func (c *coalescer) startGathering() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 
+		// The request may have been flushed while this function waited for mu.
 		if c.gathering == shared {
 			c.flush()
 		}
 	})
 }
 
-// flush sends the gathered request. The caller must hold mu.
+// flush sends the gathered request in the background. If fewer than two calls are left in it, it tells the remaining
+// call to send its own instead. The caller must hold mu.
 func (c *coalescer) flush() {
 	shared := c.gathering
 	c.gathering = nil
@@ -225,7 +232,8 @@ func assignLines(calls []*sharedCall, body []byte) {
 	}
 }
 
-// timedAttempt sends a request, and learns how long and for how many calls the next one should wait.
+// timedAttempt sends a request, and updates the round-trip time and the expected number of calls, which determine how
+// long the next request gathers.
 func (c *coalescer) timedAttempt(ctx context.Context, r request) (*response, error) {
 	sent := time.Now()
 	resp, err := c.client.attempt(ctx, c.node, r)

@@ -74,7 +74,7 @@ type Context struct {
 	Tools  effect.Declarations // tools declared in the constitution, for [Sender.Effects]
 
 	tierMax    budget.Tier
-	isWithheld bool // the region gave no constitution, so Labels and Tools are unknown
+	isWithheld bool // the region withheld the constitution, so Labels and Tools are unknown
 }
 
 // Payload is an unsigned agent action.
@@ -190,6 +190,8 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 		SNRScore:   cmp.Or(sender.SNRScore, SNRScoreDefault),
 		Urgency:    sender.Urgency,
 	}
+
+	// A session's first proof has no parent, so its state_hash is the digest of the federation document.
 	if payload.Action == action.SessionOpen && (payload.StateHash == nil || *payload.StateHash == "") {
 		draft.StateHash = known.Document
 	}
@@ -212,12 +214,13 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	return &Proof{env, attachments}, nil
 }
 
+// hasField reports whether payload.data has the given top-level field.
 func (p *Payload) hasField(field string) bool {
 	_, has := p.Data.Get(field)
 	return has
 }
 
-// withField adds a field to an object that does not have it.
+// withField returns a copy of object with a field added. An existing field of that name keeps its value.
 func withField(object pci.Value, name string, value any) (pci.Value, error) {
 	fields := map[string]any{name: value}
 	for _, field := range object.Fields() {
@@ -264,6 +267,7 @@ func (c *Client) Tip(ctx context.Context, id string) (wire.Tip, error) {
 	return onlyTip(id, s)
 }
 
+// onlyTip returns the tip of session id, or an error if the session has ended or has several tips.
 func onlyTip(id string, s *wire.Session) (wire.Tip, error) {
 	switch len(s.Tips) {
 	case 1:
@@ -294,6 +298,8 @@ func (p *Policy) Context() (Context, error) {
 		}
 	}
 	constitution.Budget.TierMax = budget.Mega
+
+	// A withheld constitution is empty, which is not an error here.
 	if err := json.Unmarshal(p.Constitution, &constitution); err != nil && len(p.Constitution) > 0 {
 		return Context{}, fmt.Errorf("read constitution: %w", err)
 	}
@@ -318,7 +324,8 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 	return policy.Context()
 }
 
-// signingContext is [Client.Context] for a sender, whose key proves the right to read the constitution.
+// signingContext is like [Client.Context], but if the region withholds the constitution, it asks again with the
+// sender's key.
 func (c *Client) signingContext(ctx context.Context, sender Sender) (Context, error) {
 	policy, err := c.Policy(ctx)
 	if err == nil && len(policy.Constitution) == 0 && sender.Key != nil {
@@ -373,7 +380,8 @@ func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 		return p, nil
 	}
 
-	// The region does not believe a dry run that it cannot see, and would take a signed read for a lie.
+	// The region cannot confirm that a call with a private input is a dry run. If the constitution declares that the
+	// tool changes something, the region would treat read-only effects as a false claim, so add the declared effect.
 	declared, _ := known.Tools.Find(tool).Effect(false)
 	isPrivate := sender.Attachments == AttachmentsNone
 	if isPrivate && declared.Changes() && !slices.ContainsFunc(effects, effect.Effect.Changes) {

@@ -11,18 +11,20 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A step reports the result of the call before it in the input. After a denial, it builds on an earlier call instead,
-// whose result was in the denied step. This file keeps each result with its own call.
+// In a batch's input, each step reports the result of the call before it in data.previous. Suppose that the calls are
+// A, B and C, and B is denied. C then builds on A, but carries B's result, while A's result was lost with B. This file
+// keeps each result with its own call.
 
-// denialRun sums up the steps of a session that were not accepted, since the last one that was.
+// denialRun summarizes the consecutive steps of a session that were not accepted, since the last one that was.
 type denialRun struct {
 	parent   string         // head that they built on; "" if the session is not open
-	previous session.Result // that they reported for the parent
-	tier     string         // that they chose
+	previous session.Result // the result that they reported for the parent
+	tier     string         // the budget tier that they chose
 	hasCall  bool           // one of them is a call, so later results are not the parent's
 }
 
-// add notes one more step. It leaves out invalid values, for which all later steps would be rejected too.
+// add adds a step to the run, and keeps its previous result and tier for the next step. It ignores invalid values,
+// which would get all later steps rejected too.
 func (d *denialRun) add(step *Payload) {
 	previous := session.Result(step.Data.At("previous").String())
 	if !d.hasCall && (previous == session.ResultDone || previous == session.ResultFailed) {
@@ -37,7 +39,8 @@ func (d *denialRun) add(step *Payload) {
 	d.hasCall = d.hasCall || step.IsCall()
 }
 
-// checkMisattributedResult returns a problem if a step's target is the denied call's result, which the call at the tip would get.
+// checkMisattributedResult returns a problem if a step reports the denied call's result through its target state, such
+// as failed. The region would attribute that result to the earlier call at the tip.
 func (d *denialRun) checkMisattributedResult(step *Payload, tip wire.Tip) *wire.Problem {
 	to, _ := session.ParseState(step.Data.At("to").String())
 	isResult := slices.Contains([]session.State{session.Validated, session.Committed, session.Failed}, to)
@@ -53,16 +56,20 @@ func (d *denialRun) checkMisattributedResult(step *Payload, tip wire.Tip) *wire.
 	}
 }
 
-// rebase returns a step as it must be signed on the tip.
+// rebase returns a copy of a transition that can be signed on tip. The copy inherits the previous result and the tier
+// that the denied steps carried, and loses what it reports about a denied call.
 func (d *denialRun) rebase(step *Payload, tip wire.Tip) (_ *Payload, err error) {
 	if step.Action != action.SessionTransition {
 		return step, nil
 	}
 
 	fields := map[string]any{}
+
+	// The saved result applies only while the call that it belongs to is still running at the tip.
 	if tip.Head == d.parent && tip.State == session.Computing.String() && d.previous != session.NotReported {
 		fields["previous"] = string(d.previous)
 	}
+	// The step that was meant to open the session was denied, so this one opens it.
 	if tip.Head == "" && d.tier != "" {
 		fields["tier"] = d.tier
 	}
@@ -79,7 +86,8 @@ func (d *denialRun) rebase(step *Payload, tip wire.Tip) (_ *Payload, err error) 
 	return &rebased, err
 }
 
-// trackDenial updates the denial of a session with the final result of a step. tip is the chain's current tip.
+// trackDenial updates a session's denial run with the final result of a step. An accepted step ends the run, and any
+// other step starts or extends it. tip is the chain's current tip.
 func (b *Batch) trackDenial(it *item, tip wire.Tip) {
 	id := it.step.Session()
 	if it.Receipt != nil && it.Receipt.Accepted() {

@@ -18,6 +18,12 @@
 // therefore retries until it receives a decision, honoring Retry-After and failing over to the region's next node. A
 // denial is a decision and is not retried. It is returned as an [outcome.Receipt] or a [wire.Problem] with its code.
 //
+// # Terms
+//
+// A step is a proof in a session. An accepted step adds a node to the session's DAG. The node's head is the digest of
+// the proof, and a tip is a node that the next step can build on. A denied step may have a ledger entry, but adds no
+// node. A submission is a signed envelope together with its attachments.
+//
 // # Trust
 //
 // A Client trusts the nodes. To check them, pass the result of [Client.Bundle] to

@@ -12,9 +12,9 @@ import (
 // set.
 func (c *Client) Entries(ctx context.Context, q wire.EntryQuery, token string) (*wire.Entries, error) {
 	values := query(
-		"since", timeParam(q.Since), "until", timeParam(q.Until), "from", numberParam(q.From), "before", numberParam(q.Before),
+		"since", timeParam(q.Since), "until", timeParam(q.Until), "from", intParam(q.From),
 		"outcome", q.Outcome, "gate", string(q.Gate), "agent", q.Agent, "action", q.Action, "session", q.Session,
-		"search", q.Search, "limit", numberParam(q.Limit),
+		"search", q.Search, "before", intParam(q.Before), "limit", intParam(q.Limit),
 	)
 	if q.OldestFirst {
 		values.Set("order", "oldest")
@@ -44,7 +44,7 @@ func (c *Client) GateCounts(ctx context.Context, since, until time.Time, step ti
 func (c *Client) ActiveSessions(ctx context.Context, id string, before int64, limit int) (*wire.ActiveSessions, error) {
 	return read[wire.ActiveSessions](ctx, c, "list active sessions", request{
 		path:  "/v1/entries/sessions",
-		query: query("session", id, "before", numberParam(before), "limit", numberParam(limit)),
+		query: query("session", id, "before", intParam(before), "limit", intParam(limit)),
 	})
 }
 
@@ -53,6 +53,6 @@ func (c *Client) ActiveSessions(ctx context.Context, id string, before int64, li
 func (c *Client) Trace(ctx context.Context, id string, before int64) (*wire.Trace, error) {
 	return read[wire.Trace](ctx, c, "read the trace of session "+id, request{
 		path:  "/v1/sessions/" + escape(id) + "/trace",
-		query: query("before", numberParam(before)),
+		query: query("before", intParam(before)),
 	})
 }

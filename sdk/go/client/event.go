@@ -107,6 +107,8 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 				yield(Event{}, fmt.Errorf("events: %w", context.Cause(ctx)))
 				return
 			}
+
+			// RetriesMax limits only consecutive failures.
 			if progressed {
 				failures = 0
 			}
@@ -124,8 +126,8 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 	}
 }
 
-// readStream reads the events of one node, and advances from. moved reports whether any event came. The error is nil only
-// if take returned false.
+// readStream opens one node's event stream, passes its events to yield, and advances the cursor in from. progressed
+// reports whether any event arrived. The error is nil only if yield returned false.
 func (c *Client) readStream(
 	ctx context.Context, node *endpoint, from *EventsFrom, yield func(Event) bool,
 ) (progressed bool, err error) {
@@ -150,7 +152,7 @@ func (c *Client) readStream(
 
 	resp := &response{status: res.StatusCode, header: res.Header}
 	if resp.checkMediaType(wire.MediaEvents) != nil {
-		// The response is no stream. Its body may say why.
+		// The response is not a stream. Its body may say why.
 		resp.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
 		return false, cmp.Or(err, resp.checkMediaType(wire.MediaEvents))
 	}
@@ -179,7 +181,8 @@ func (c *Client) readStream(
 	return progressed, errors.Join(errStreamEnded, context.Cause(ctx))
 }
 
-// idleResetReader restarts a timer whenever bytes arrive. A node's heartbeats are comments, which [sse.Read] skips.
+// idleResetReader restarts the idle timer whenever bytes arrive. Events alone would not do, because a node's heartbeats
+// are comments, which [sse.Read] skips.
 type idleResetReader struct {
 	body      io.Reader
 	idleTimer *time.Timer
@@ -211,8 +214,8 @@ func (e *Event) fieldForKind() any {
 	}
 }
 
-// decodeEvent decodes an event, and advances from. known is false for an event without data, or of a kind that only
-// newer programs know.
+// decodeEvent decodes an event, and advances the cursor in from. known is false for an event without data, or of a kind
+// that this version does not know.
 func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err error) {
 	digits, _, _ := strings.Cut(raw.LastEventID, "@")
 	index, err := strconv.ParseInt(digits, 10, 64)
@@ -234,6 +237,7 @@ func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err 
 	case event == Event{Kind: raw.Type}:
 		return event, false, fmt.Errorf("decode %s event: data is null", raw.Type)
 	case raw.Type == wire.EventRestored:
+		// New entries reuse the indexes of lost ones, so rewind the cursor to where the ledger resumes.
 		from.Generation = event.Restored.Generation
 		if from.Index != nil {
 			from.Index = new(min(*from.Index, event.Restored.Continues))
@@ -243,6 +247,7 @@ func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err 
 	case !hasIndex:
 		return event, false, fmt.Errorf("decode receipt: ID %.40q is not an entry index", raw.LastEventID)
 	case from.Index != nil && index < *from.Index:
+		// The receipt would be delivered twice or out of order.
 		return event, false, fmt.Errorf("the node sent the receipt for entry %d, expected entry %d "+
 			"or later", index, *from.Index)
 	default:

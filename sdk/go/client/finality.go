@@ -20,7 +20,7 @@ const waitMargin = 5 * time.Second
 // ErrFinalityNotReached indicates that the requested finality level has not been reached yet.
 var ErrFinalityNotReached = errors.New("not reached yet")
 
-// hasFinality reports whether a receipt has a finality. An attested proof is also committed.
+// hasFinality reports whether a receipt has reached the given finality. An attested proof is also committed.
 func hasFinality(r *outcome.Receipt, finality string) bool {
 	if r.Finality == finality {
 		return true
@@ -53,10 +53,11 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*outcome.Recei
 		case err == nil:
 			last = r
 		case ctx.Err() == nil && !errors.Is(err, wire.ErrNotFound):
+			// A proof that is not found is polled again, and a done context is reported below.
 			return last, err
 		}
 
-		// Pause, because a node that is shutting down answers early.
+		// Pause, because a node that is shutting down responds early.
 		if err := periodic.Sleep(ctx, c.cfg.BackoffMin); err != nil {
 			return last, fmt.Errorf("wait until %s is %s: %w: %w",
 				id, finality, ErrFinalityNotReached, context.Cause(ctx))
@@ -64,7 +65,8 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*outcome.Recei
 	}
 }
 
-// waitQuery returns the query parameters of a request that waits for a finality. The wait fits into one attempt.
+// waitQuery returns the query parameters of a long poll for a finality. The poll ends before [Config.AttemptTimeout]
+// does.
 func (c *Client) waitQuery(finality string) url.Values {
 	timeout := min(wire.WaitMax, max(c.cfg.AttemptTimeout-waitMargin, c.cfg.AttemptTimeout/2))
 	return url.Values{"wait": {finality}, "timeout": {timeout.String()}}
@@ -87,6 +89,7 @@ func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byt
 	return c.fetchBundle(ctx, "get bundle for session "+id, "/v1/sessions/"+escape(id)+"/bundle", finalityToAwait(wait))
 }
 
+// finalityToAwait returns the finality argument of [Client.fetchBundle]: attested if wait is true, and otherwise "".
 func finalityToAwait(wait bool) (finality string) {
 	if wait {
 		return outcome.FinalityAttested
@@ -94,7 +97,8 @@ func finalityToAwait(wait bool) (finality string) {
 	return ""
 }
 
-// fetchBundle waits for a finality, unless that is "".
+// fetchBundle downloads the bundle at path. Unless finality is "", it polls until the entry has reached that finality
+// or ctx is done. what describes the request in errors.
 func (c *Client) fetchBundle(ctx context.Context, what, path, finality string) ([]byte, error) {
 	wait := finality != ""
 	for {
@@ -104,6 +108,8 @@ func (c *Client) fetchBundle(ctx context.Context, what, path, finality string) (
 		}
 
 		text, err := getWithOwnKeys[json.RawMessage](ctx, c, what, path, q)
+
+		// Status 409 means that no certificate covers the entry yet.
 		if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusConflict {
 			err = fmt.Errorf("%w: %w", ErrFinalityNotReached, err)
 			if wait {
@@ -126,7 +132,7 @@ func (c *Client) fetchBundle(ctx context.Context, what, path, finality string) (
 // node's default is used.
 func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*wire.Certificates, error) {
 	return get[wire.Certificates](ctx, c, "list certificates", "/v1/certificates",
-		query("after", numberParam(after), "limit", numberParam(limit)))
+		query("after", intParam(after), "limit", intParam(limit)))
 }
 
 // AdoptionText returns a version of the federation document and the signatures that activated it, in the format used in

@@ -29,14 +29,15 @@ func (c *Client) Generation() string {
 	return c.generations.positions
 }
 
-// generationTracker has the ids that a client has seen.
+// generationTracker remembers which generation the client's positions and tiles belong to.
 type generationTracker struct {
 	mu        sync.Mutex
-	positions string
-	tiles     string // of the last checkpoint
+	positions string // generation of indexes and cursors
+	tiles     string // generation of the latest checkpoint that was read
 }
 
-// addToRequest adds the generation to a request with a position.
+// addToRequest adds the generation parameter to a request for a tile or with a cursor, so that the node can detect a
+// position from before a restore.
 func (g *generationTracker) addToRequest(r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -44,14 +45,16 @@ func (g *generationTracker) addToRequest(r *request) {
 	hasCursor := r.query.Has("after") || r.query.Has("before") || r.query.Has("from")
 	switch {
 	case r.isTile && g.tiles != "" && g.tiles != wire.FirstGeneration:
-		// With another URL, a cache cannot respond with a tile that the restore has lost.
+		// The parameter changes the URL, so that a cache cannot serve a tile from before the restore.
 		r.query = query(wire.GenerationParam, g.tiles)
 	case g.positions != "" && r.path != "/v1/patterns" && hasCursor:
+		// For patterns, "from" is an offset in a list, not a ledger position.
 		r.query.Set(wire.GenerationParam, g.positions)
 	}
 }
 
-// observeResponse reads the generation of a response.
+// observeResponse updates the generations from a response. That of positions is taken from the first successful
+// response, and changes only when a node reports a restore.
 func (g *generationTracker) observeResponse(r *request, res *response) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -22,7 +22,7 @@ func (c *Client) Holder(ctx context.Context, owner string) (*wire.Holder, error)
 
 // Holders returns up to limit accounts, starting after the given owner. If limit is 0, the node's default is used.
 func (c *Client) Holders(ctx context.Context, after string, limit int) (*wire.Holders, error) {
-	page := query("after", after, "limit", numberParam(limit))
+	page := query("after", after, "limit", intParam(limit))
 	return get[wire.Holders](ctx, c, "list holders", "/v1/market/holders", page)
 }
 
@@ -35,12 +35,12 @@ func (c *Client) License(ctx context.Context, number int64) (*wire.License, erro
 // Licenses returns up to limit licenses, starting at number from. If limit is 0, the node's default is used.
 func (c *Client) Licenses(ctx context.Context, from int64, limit int) (*wire.Licenses, error) {
 	return get[wire.Licenses](ctx, c, "list licenses", "/v1/market/licenses",
-		query("from", numberParam(from), "limit", numberParam(limit)))
+		query("from", intParam(from), "limit", intParam(limit)))
 }
 
 // Epochs returns up to limit settlements before the given epoch, newest first. If before is 0, it starts with the
 // latest.
 func (c *Client) Epochs(ctx context.Context, before int64, limit int) (*wire.Epochs, error) {
 	return get[wire.Epochs](ctx, c, "list epochs", "/v1/market/epochs",
-		query("before", numberParam(before), "limit", numberParam(limit)))
+		query("before", intParam(before), "limit", intParam(limit)))
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
+// similarMax is the number of existing memories that [Client.Remember] compares a note with.
 const similarMax = 5
 
 // Note is a memory to be stored by [Client.Remember].
@@ -89,6 +90,7 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 
 	r := &RememberResult{Masked: note.Text != unmasked}
 	for _, m := range similar {
+		// An earlier attempt may have stored the note already.
 		if m.Text == note.Text && (note.Replaces == "" || note.Replaces == m.Replaces) {
 			r.ID = m.ID
 			r.Known = true
@@ -106,7 +108,8 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 	return r, nil
 }
 
-// storeNote submits a masked note and returns its id. The proof has only a salted digest; the text is an attachment.
+// storeNote submits a masked note and returns the ID of the memory. The proof has only a salted digest; the text is an
+// attachment. The error is an [*ApprovalError] if a rule requires approval.
 func (c *Client) storeNote(ctx context.Context, note Note, sender Sender) (id string, err error) {
 	if note.Salt == [attachment.SaltBytes]byte{} {
 		_, _ = rand.Read(note.Salt[:]) // it never fails
@@ -144,6 +147,8 @@ func (c *Client) storeNote(ctx context.Context, note Note, sender Sender) (id st
 	if receipt.Accepted() {
 		return receipt.Digest, nil
 	}
+
+	// A rule requires approval, and the proof has used none.
 	if receipt.Ruling != nil && receipt.Ruling.Verdict == effect.Ask && receipt.Ruling.Approval == "" {
 		note.Approval = stored.Call()
 		grant := Grant{Call: note.Approval, AgentID: sender.ID(), Effects: memory.Effects(note.Scope), Once: true}
@@ -152,6 +157,8 @@ func (c *Client) storeNote(ctx context.Context, note Note, sender Sender) (id st
 	return "", receipt.Err()
 }
 
+// submitWithAttachments signs an action and submits it with exactly the given attachments, whose digests must already
+// be in data.
 func (c *Client) submitWithAttachments(
 	ctx context.Context, action string, data map[string]any, s Sender, attachments ...attachment.Attachment,
 ) (*outcome.Receipt, error) {

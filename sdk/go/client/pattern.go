@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// patternPagesMax is more than the patterns of a node fill.
+// patternPagesMax bounds pagination. A node's patterns fit in fewer pages.
 const patternPagesMax = 8
 
 // Report reports text as a prompt injection. The text is visible to the region's readers, so redact secrets first. The

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// get requests a JSON document. With [Config.Stale], the node answers from its own state, which may be behind.
+// get requests a JSON document. With [Config.Stale], the node responds from its own state, which may be behind.
 func get[T any](ctx context.Context, c *Client, what, path string, query url.Values) (*T, error) {
 	if c.cfg.Stale {
 		if query == nil {
@@ -30,7 +30,8 @@ func get[T any](ctx context.Context, c *Client, what, path string, query url.Val
 	return read[T](ctx, c, what, request{path: path, query: query})
 }
 
-// read requests a JSON document. It ignores [Config.Stale], for routes without that choice.
+// read requests a JSON document. It ignores [Config.Stale], for routes without a consistency parameter. The result is
+// never nil, even with an error.
 func read[T any](ctx context.Context, c *Client, what string, r request) (*T, error) {
 	var document T
 	body, err := c.readRaw(ctx, what, r, wire.MediaJSON)
@@ -43,7 +44,8 @@ func read[T any](ctx context.Context, c *Client, what string, r request) (*T, er
 	return &document, nil
 }
 
-// readRaw requests a document of a media type, or of any type if media is "". what describes the request in errors.
+// readRaw sends a request and returns the body of the response, which must have the given media type unless that is "".
+// It also tracks the generation. what describes the request in errors.
 func (c *Client) readRaw(ctx context.Context, what string, r request, media string) ([]byte, error) {
 	c.generations.addToRequest(&r)
 	resp, err := c.doIndexed(ctx, r)
@@ -58,7 +60,7 @@ func (c *Client) readRaw(ctx context.Context, what string, r request, media stri
 	return resp.body, nil
 }
 
-// query returns query parameters from names and values in turn. It leaves out empty values.
+// query builds query parameters from alternating names and values. It omits empty values.
 func query(parameters ...string) url.Values {
 	q := url.Values{}
 	for p := range slices.Chunk(parameters, 2) {
@@ -69,8 +71,8 @@ func query(parameters ...string) url.Values {
 	return q
 }
 
-// numberParam formats a number as a query parameter. 0 gives "".
-func numberParam[T int | int64](n T) string {
+// intParam formats a number as a query parameter. 0 gives "".
+func intParam[T int | int64](n T) string {
 	if n == 0 {
 		return ""
 	}
@@ -88,7 +90,8 @@ func (c *Client) Receipt(ctx context.Context, id string) (*outcome.Receipt, erro
 	return r, checkReceiptID(r, id)
 }
 
-// checkReceiptID returns an error if the receipt has another digest than the requested one.
+// checkReceiptID returns [ErrOtherProof] if id is a digest and the receipt has a different one. Other kinds of ID are
+// not checked.
 func checkReceiptID(r *outcome.Receipt, id string) error {
 	if !pci.DecodeHex(make([]byte, 32), strings.ToLower(id)) {
 		return nil // an envelope_id is chosen by the sender, and cannot be checked
@@ -112,19 +115,19 @@ func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) 
 
 // Sessions returns up to limit sessions, starting after the given ID. If limit is 0, the node's default is used.
 func (c *Client) Sessions(ctx context.Context, after string, limit int) (*wire.Sessions, error) {
-	page := query("after", after, "limit", numberParam(limit))
+	page := query("after", after, "limit", intParam(limit))
 	return get[wire.Sessions](ctx, c, "list sessions", "/v1/sessions", page)
 }
 
 // History returns up to limit steps of a session in creation order, starting at the given step number.
 func (c *Client) History(ctx context.Context, id string, from int64, limit int) (*wire.History, error) {
 	return get[wire.History](ctx, c, "read the history of session "+id, "/v1/sessions/"+escape(id)+"/history",
-		query("from", numberParam(from), "limit", numberParam(limit)))
+		query("from", intParam(from), "limit", intParam(limit)))
 }
 
 // Agents returns up to limit registered agents, starting after the given ID.
 func (c *Client) Agents(ctx context.Context, after string, limit int) (*wire.Agents, error) {
-	return get[wire.Agents](ctx, c, "list agents", "/v1/agents", query("after", after, "limit", numberParam(limit)))
+	return get[wire.Agents](ctx, c, "list agents", "/v1/agents", query("after", after, "limit", intParam(limit)))
 }
 
 // Agent returns the region's record of an agent. The error matches [wire.ErrNotFound] if there is none.
@@ -147,6 +150,7 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 		return "", err
 	}
 
+	// The key is not registered under its default ID, so search the list of agents.
 	after := ""
 	for range agentPagesMax {
 		page, err := c.Agents(ctx, after, wire.PageItemsMax)
@@ -175,7 +179,8 @@ func (c *Client) Policy(ctx context.Context) (*Policy, error) {
 	return c.readPolicyWithKeys(ctx, policy, c.cfg.Keys()...)
 }
 
-// readPolicyWithKeys reads a policy again with the first key that gets its constitution.
+// readPolicyWithKeys reads the policy again with each key in turn, until the region includes the constitution. If it
+// does so for none of the keys, the given policy is returned.
 func (c *Client) readPolicyWithKeys(ctx context.Context, policy *Policy, keys ...pci.Signer) (*Policy, error) {
 	for _, key := range keys {
 		token, err := policy.newKeyToken(key)
@@ -242,7 +247,7 @@ func (c *Client) Evidence(ctx context.Context, region string) (*wire.Evidence, e
 // Patterns returns up to limit patterns that match the filter, sorted by children and then by impact, starting at
 // offset from. Results may differ between nodes.
 func (c *Client) Patterns(ctx context.Context, f wire.PatternFilter, from int64, limit int) (*wire.Patterns, error) {
-	q := query("region", f.Region, "agent", f.Agent, "name", f.Name, "from", numberParam(from), "limit", numberParam(limit))
+	q := query("region", f.Region, "agent", f.Agent, "name", f.Name, "from", intParam(from), "limit", intParam(limit))
 	return read[wire.Patterns](ctx, c, "list patterns", request{path: "/v1/patterns", query: q})
 }
 
@@ -283,7 +288,7 @@ func (c *Client) Snapshots(ctx context.Context, token string) (*wire.Snapshots, 
 // SnapshotPart returns a chunk of a snapshot starting at the given offset. The chunk is empty at the end of the
 // snapshot. The error matches [wire.ErrNotFound] if the node has no snapshot of that size.
 func (c *Client) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
-	req := request{path: fmt.Sprint("/v1/snapshots/", size), query: query("offset", numberParam(offset)), token: token}
+	req := request{path: fmt.Sprint("/v1/snapshots/", size), query: query("offset", intParam(offset)), token: token}
 	return c.readRaw(ctx, fmt.Sprint("read snapshot at ", size, " entries"), req, "")
 }
 

@@ -21,8 +21,8 @@ import (
 // to collect their results.
 const RecorderBacklogMax = 4096
 
-// idleRoundsMax is the number of requests in a row that may record nothing, although the region answers. A wrong clock
-// causes them.
+// idleRoundsMax limits the consecutive requests that record no step although the region responds. A wrong clock causes
+// them.
 const idleRoundsMax = 4
 
 var errNoVerdict = errors.New("the region accepted the proof, but did not allow the call")
@@ -48,8 +48,8 @@ type Recorder struct {
 	lastAccepted *step   // latest accepted step; may be nil
 
 	id        string // of the current session
-	rollovers int    // number of full sessions before it
-	tier      string // that the caller chose, or ""
+	rollovers int    // number of full sessions before the current one
+	tier      string // the tier that the caller chose, or ""
 	budget    outcome.Budget
 	closed    bool
 }
@@ -57,8 +57,8 @@ type Recorder struct {
 // step is a step of a recorder's session.
 type step struct {
 	action    Action
-	closing   bool           // it ends the session, and is no call
-	noResign  bool           // it is not signed again
+	closing   bool           // it closes the session instead of making a call
+	noResign  bool           // if its envelope is dead, it is dropped instead of re-signed
 	runResult session.Result // how the call ended, once it has run
 
 	head   string // of its latest envelope; "" if it must be signed
@@ -74,7 +74,7 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 		return nil, errors.New("open session: an ID and a key are required")
 	}
 	if s.AgentID == "" {
-		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
+		s.AgentID, _ = c.AgentOf(ctx, s.Key) // if the ID is wrong, the denial names the right one
 	}
 	if s.Directories == (Directories{}) {
 		s.Directories = WorkingDirectories()
@@ -118,6 +118,8 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 	return receipt, failure
 }
 
+// newCall returns the step for an action, and remembers the first tier that an action chooses. It fails if the recorder
+// is closed or the tier is unknown.
 func (r *Recorder) newCall(act Action) (*step, error) {
 	if r.closed {
 		return nil, fmt.Errorf("session %s has ended: open a new one", r.id)
@@ -131,13 +133,14 @@ func (r *Recorder) newCall(act Action) (*step, error) {
 	return &step{action: act}, nil
 }
 
-// authorize gets the region's decision about an action. Without one the action does not run, so it is not signed again.
+// authorize submits a call and stores the region's decision in call.result. Without a decision the action does not run,
+// so the call is never re-signed afterward.
 func (r *Recorder) authorize(ctx context.Context, call *step) error {
 	r.queue = append(r.queue, call)
 	err := r.drainQueue(ctx)
 	if _, refused := errors.AsType[*pci.Reject](err); refused || call.head == "" {
-		// The region refuses the agent for now. If the envelope were repeated later, it would record an action that
-		// never ran.
+		// The region rejects the agent for now, or the call has no live envelope. Drop the call, because sending it
+		// later would record an action that never ran.
 		r.queue = nil
 		if len(r.chain.Pending()) > 0 {
 			r.chain.Reset(r.chain.Tip())
@@ -243,7 +246,8 @@ func resultOf(failed bool) session.Result {
 	return session.ResultDone
 }
 
-// drainQueue sends requests until the queue is empty, or a step cannot be recorded now.
+// drainQueue signs and sends the queued steps until none is left. It stops with an error if a step cannot be recorded
+// now, or after idleRoundsMax rounds without progress.
 func (r *Recorder) drainQueue(ctx context.Context) error {
 	for idle := 1; len(r.queue) > 0; idle++ {
 		if err := r.prepareChain(ctx); err != nil {
@@ -271,8 +275,8 @@ func (r *Recorder) drainQueue(ctx context.Context) error {
 	return nil
 }
 
-// prepareChain brings the chain up to date. If a call waits for a full session, it queues the closing of that session, and
-// moves on to the next one once that is recorded.
+// prepareChain reloads the chain if it is outdated. If the next call does not fit in the session, it queues a step that
+// closes the session. Once that is recorded, it rolls over to the next session.
 func (r *Recorder) prepareChain(ctx context.Context) error {
 	if r.chain.Outdated() {
 		if err := r.reloadState(ctx); err != nil {
@@ -280,13 +284,14 @@ func (r *Recorder) prepareChain(ctx context.Context) error {
 		}
 	}
 
+	// This is a loop because an earlier process may have filled the next session too.
 	for len(r.chain.Pending()) == 0 && !r.queue[0].closing && r.needsRollover() {
 		if r.chain.Tip().State != session.Terminated.String() {
 			r.queue = slices.Insert(r.queue, 0, &step{closing: true})
 			return nil
 		}
 
-		// An earlier process may have used the next session too.
+		// Session "s" continues in "s.2", then "s.3". The name is truncated if the suffix would not fit.
 		suffix := fmt.Sprintf(".%d", r.rollovers+2)
 		next := r.name[:min(len(r.name), session.IDBytesMax-len(suffix))] + suffix
 		if err := r.enterSession(ctx, next); err != nil {
@@ -297,14 +302,15 @@ func (r *Recorder) prepareChain(ctx context.Context) error {
 	return nil
 }
 
-// needsRollover reports whether the session is full once its pending calls are accepted. A budget that somebody
-// chose is meant to stop the agent, so such a session is never replaced.
+// needsRollover reports whether the session will be full once its pending calls are accepted, and must continue in a
+// new one. A tier that somebody chose is meant to stop the agent, so such a session never rolls over.
 func (r *Recorder) needsRollover() bool {
 	isHighest := r.tier == "" && r.budget.Tier == r.known.tierMax
 	return isHighest && r.budget.Calls+int64(len(r.chain.Pending())) >= r.budget.Tier.Calls()
 }
 
-// signQueued signs the oldest steps without an envelope. It drops a step that cannot be signed.
+// signQueued signs the queued steps that have no envelope, oldest first, until the chain or the session is full. If a
+// step cannot be signed, it fails that step and returns the error.
 func (r *Recorder) signQueued() error {
 	for _, next := range r.queue {
 		if next.head != "" {
@@ -319,6 +325,7 @@ func (r *Recorder) signQueued() error {
 		case r.chain.Available() == 0, !next.closing && r.needsRollover():
 			return nil
 		case next.closing && (isTerminated || ahead.Head == ""):
+			// There is nothing to close: the session has already ended, or was never opened.
 			next.done = true
 		case isTerminated:
 			err = fmt.Errorf("session %s was terminated: open a new one", r.id)
@@ -335,7 +342,8 @@ func (r *Recorder) signQueued() error {
 	return nil
 }
 
-// previousResult returns the result of the call that the next step builds on, if this recorder knows it.
+// previousResult returns the result of the call that the next step builds on, or [session.NotReported] if this recorder
+// did not make that call.
 func (r *Recorder) previousResult() session.Result {
 	parent := r.lastAccepted
 	if pending := r.chain.Pending(); len(pending) > 0 {
@@ -348,9 +356,12 @@ func (r *Recorder) previousResult() session.Result {
 	return parent.runResult
 }
 
+// signStep signs a step at the end of the chain, with the result of the call before it, and sets the step's head.
 func (r *Recorder) signStep(next *step) error {
 	act := next.action
 	act.Previous = r.previousResult()
+
+	// This step opens the session, so it chooses the tier.
 	if r.chain.Ahead().Head == "" {
 		act.Tier = cmp.Or(r.tier, budget.Mega.String())
 	}
@@ -373,8 +384,8 @@ func (r *Recorder) signStep(next *step) error {
 	return err
 }
 
-// sendPending sends the pending steps and takes their results. died is the refusal of the first step that must be signed
-// again. The error says why the recorder cannot go on now.
+// sendPending submits the pending envelopes and updates their steps from the results. deadErr is the denial of the
+// first step whose envelope is dead. err says why the recorder cannot continue now.
 func (r *Recorder) sendPending(ctx context.Context) (deadErr, err error) {
 	var lines [][]byte
 	for _, l := range r.chain.Pending() {
@@ -385,6 +396,8 @@ func (r *Recorder) sendPending(ctx context.Context) (deadErr, err error) {
 	for _, settled := range r.chain.Settle(results, time.Now()) {
 		s := settled.ID
 		s.result = settled.ProofResult
+
+		// The result was caused by an earlier step, and says nothing about this one.
 		if settled.Follows {
 			s.result = wire.ProofResult{}
 		}
@@ -393,6 +406,8 @@ func (r *Recorder) sendPending(ctx context.Context) (deadErr, err error) {
 		case Recorded, Invalid:
 			s.done = true
 			r.applyReceipt(s)
+
+			// The caller reads the denial of a call from its result, but Close has only the error.
 			if s.closing {
 				err = cmp.Or(err, settled.Err())
 			}
@@ -410,6 +425,7 @@ func (r *Recorder) sendPending(ctx context.Context) (deadErr, err error) {
 	return deadErr, err
 }
 
+// applyReceipt updates the latest accepted step and the session's budget, if the settled step is now the tip.
 func (r *Recorder) applyReceipt(settled *step) {
 	// A lost receipt arrives after those of later steps, so only that of the tip counts.
 	receipt := settled.result.Receipt
@@ -423,7 +439,7 @@ func (r *Recorder) applyReceipt(settled *step) {
 	}
 }
 
-// reloadState reads the policy and the session's tip.
+// reloadState reads the policy and the current session from the region, and resets the chain to the session's tip.
 func (r *Recorder) reloadState(ctx context.Context) error {
 	known, err := r.client.signingContext(ctx, r.signer)
 	if err != nil {
@@ -434,7 +450,8 @@ func (r *Recorder) reloadState(ctx context.Context) error {
 	return r.enterSession(ctx, r.id)
 }
 
-// enterSession reads a session, and makes it the current one. If it does not exist or has expired, the next call opens it.
+// enterSession reads a session, and makes it the current one. If it does not exist or has expired, the next call opens
+// it.
 func (r *Recorder) enterSession(ctx context.Context, id string) error {
 	found, err := r.client.Session(ctx, id)
 	if errors.Is(err, wire.ErrNotFound) {
@@ -447,7 +464,7 @@ func (r *Recorder) enterSession(ctx context.Context, id string) error {
 		return err
 	}
 
-	// A full session that has ended has no tip, but the recorder can continue in its replacement.
+	// A full session that has ended has no tip, but the recorder can roll over from it.
 	tip, err := onlyTip(id, found)
 	if len(found.Tips) == 0 && found.Budget.Calls >= r.known.tierMax.Calls() {
 		tip = found.Last

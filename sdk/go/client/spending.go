@@ -11,5 +11,5 @@ import (
 // [Config.Keys].
 func (c *Client) Spending(ctx context.Context, agents, after string, limit int) (*wire.Spending, error) {
 	return getWithOwnKeys[wire.Spending](ctx, c, "read spending", "/v1/spending",
-		query("agents", agents, "after", after, "limit", numberParam(limit)))
+		query("agents", agents, "after", after, "limit", intParam(limit)))
 }

@@ -37,6 +37,7 @@ func (c *Client) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt,
 	return c.postProof(ctx, r, envelope)
 }
 
+// proofsRequest returns the request that submits body, which is one proof as JSON or several as NDJSON.
 func (c *Client) proofsRequest(media string, body []byte) request {
 	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, acceptsPacked: true}
 	if c.cfg.WaitAttested {
@@ -61,14 +62,14 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*outcome
 // submitted proof is unknown; resubmit it to another node.
 var ErrOtherProof = errors.New("received a response for a different proof: the node or a proxy is misbehaving")
 
-// checkReceiptMatches returns an error if the receipt is for another proof than the submitted one.
+// checkReceiptMatches returns [ErrOtherProof] if the receipt is not for the submitted proof.
 func checkReceiptMatches(r *outcome.Receipt, submission []byte) error {
 	digest, ok := attachment.JoinedDigest(submission)
 	if ok && r.Digest == hex.EncodeToString(digest[:]) {
 		return nil
 	}
 
-	// The submission may have another form than the canonical one.
+	// The fast path above assumes the canonical form. Parse the submission in case it has another.
 	env, err := attachment.Envelope(submission, pci.Inspect)
 	if err != nil {
 		return nil //nolint:nilerr // an invalid envelope has no digest; its receipt says that it was refused
@@ -78,6 +79,8 @@ func checkReceiptMatches(r *outcome.Receipt, submission []byte) error {
 	return checkDigest(r, hex.EncodeToString(digest[:]))
 }
 
+// checkDigest returns [ErrOtherProof] unless the receipt has the given digest. A denial without a ledger entry may omit
+// the digest.
 func checkDigest(r *outcome.Receipt, digest string) error {
 	unnamedRefusal := r.Digest == "" && r.Index == nil && !r.Accepted()
 	if r.Digest == digest || unnamedRefusal {
@@ -86,7 +89,8 @@ func checkDigest(r *outcome.Receipt, digest string) error {
 	return fmt.Errorf("%w: got digest %.64q, expected %s", ErrOtherProof, r.Digest, digest)
 }
 
-// postProof submits an envelope, or a body that contains it, and returns the receipt.
+// postProof sends a request whose body is or contains envelope, and returns the receipt after checking that it is for
+// that envelope.
 func (c *Client) postProof(ctx context.Context, req request, envelope []byte) (*outcome.Receipt, error) {
 	resp, err := c.do(ctx, req)
 	if err != nil {
@@ -132,7 +136,7 @@ func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]wire.Proo
 	return outcomes, nil
 }
 
-// linesThatFit returns how many of the first envelopes go into one request. The first one does, however long it is.
+// linesThatFit returns how many of the leading envelopes fit in one request. The first one always fits.
 func linesThatFit(envelopes [][]byte) int {
 	size := 0
 	for i, envelope := range envelopes {
@@ -145,7 +149,8 @@ func linesThatFit(envelopes [][]byte) int {
 	return len(envelopes)
 }
 
-// submitLines sends one request, and repeats the lines that the node did not decide.
+// submitLines submits envelopes that fit in one request, and returns a result for each. It resends undecided ones with
+// backoff, up to lineRoundsMax times.
 func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
 	outcomes := make([]wire.ProofResult, len(envelopes))
 	pending := make([]int, 0, len(envelopes))
@@ -175,7 +180,8 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.Pr
 	return outcomes, nil
 }
 
-// submitRound sends the lines with the indexes in open, and stores their outcomes. It returns the indexes to repeat.
+// submitRound sends the lines whose indexes are in pending, and stores their results in outcomes. It returns the
+// indexes to retry.
 func (c *Client) submitRound(
 	ctx context.Context, lines [][]byte, pending []int, outcomes []wire.ProofResult,
 ) ([]int, error) {
@@ -209,6 +215,7 @@ func (c *Client) submitRound(
 	return retry, nil
 }
 
+// postLines posts an NDJSON body of count proofs, and decodes the response, which must have one result for each.
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.ProofResult, error) {
 	resp, err := c.do(ctx, c.proofsRequest(wire.MediaNDJSON, body))
 	if err == nil {
@@ -233,8 +240,8 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.
 	return outcomes, nil
 }
 
-// compactToLine returns an envelope without line breaks. It refuses invalid JSON, because its line breaks could
-// shift the responses of other proofs.
+// compactToLine returns an envelope as one NDJSON line. If it is blank or has line breaks, it must be valid JSON,
+// because otherwise it could shift the results of other proofs.
 func compactToLine(envelope []byte) ([]byte, *wire.Problem) {
 	hasBreak := bytes.IndexByte(envelope, '\n') >= 0 || bytes.IndexByte(envelope, '\r') >= 0
 	if !hasBreak && len(bytes.TrimSpace(envelope)) > 0 {
@@ -247,7 +254,7 @@ func compactToLine(envelope []byte) ([]byte, *wire.Problem) {
 	return b.Bytes(), nil
 }
 
-// badRequest returns the result of a proof that the client does not send.
+// badRequest returns the problem for a proof that the client rejects without sending it.
 func badRequest(detail string) *wire.Problem {
 	return &wire.Problem{
 		Type: "about:blank", Title: http.StatusText(http.StatusBadRequest), Status: http.StatusBadRequest,

@@ -14,7 +14,7 @@ const linkBytesMax = 516 << 10
 // Tree returns the region's parent and up to limit children, starting after the given name. If limit is 0, the node's
 // default is used.
 func (c *Client) Tree(ctx context.Context, after string, limit int) (*wire.Tree, error) {
-	return get[wire.Tree](ctx, c, "read federation tree", "/v1/tree", query("after", after, "limit", numberParam(limit)))
+	return get[wire.Tree](ctx, c, "read federation tree", "/v1/tree", query("after", after, "limit", intParam(limit)))
 }
 
 // LinkQuery is a query from a region in a child federation to its parent.
@@ -36,7 +36,7 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*wire.Link, error) {
 
 	r := request{
 		path:     "/v1/tree/" + escape(q.Child) + "/" + escape(q.Region),
-		query:    query("have", numberParam(q.Have), "pending", strings.Join(pending, ",")),
+		query:    query("have", intParam(q.Have), "pending", strings.Join(pending, ",")),
 		bytesMax: linkBytesMax,
 	}
 	if q.Patterns {

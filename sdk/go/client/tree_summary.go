@@ -64,7 +64,8 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 	return tree, nil
 }
 
-// summarizeChild adds up a child's anchors, and finds the first refusal that is newer than its region's last anchor.
+// summarizeChild adds up a child's anchors. As its problem, it reports the first of the denied entries that one of the
+// child's regions sent after that region's last anchor.
 func summarizeChild(child wire.Child, denied []wire.Entry) ChildSummary {
 	summary := ChildSummary{Child: child}
 	anchored := map[string]int64{} // index of the last anchor, by region

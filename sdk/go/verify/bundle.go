@@ -81,6 +81,7 @@ func DocumentVersion(data []byte, doc *federation.Document) (version int64, know
 func EarlierDocument(
 	doc *federation.Document, version int64, read func(version int64) (*federation.Document, error),
 ) (*federation.Document, error) {
+	// Walk back along the hash chain, one version at a time.
 	for doc.Version > version {
 		before, err := read(doc.Version - 1)
 		if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Readmission is a readmission that kept only entries before a bundle's. Two different entries can then have valid
-// bundles for the same index, one from before the readmission and one from after it.
+// Readmission describes the readmission of a region whose ledger was cut off before a bundle's entry. Two different
+// entries can then have valid bundles for the same index, one from before the readmission and one from after it.
 type Readmission struct {
 	Region  string `json:"region"`
 	Version int64  `json:"version"` // of the federation document that readmitted the region
@@ -68,11 +68,14 @@ func FindDrop(data []byte, doc *federation.Document) *Readmission {
 	return found
 }
 
+// latestReadmission returns the latest readmission of the checkpoint's region, among documents, that did not keep the
+// entry at index. It returns nil if there is none.
 func latestReadmission(
 	documents []*federation.Document, attested *checkpoint.Checkpoint, index int64,
 ) (latest *Readmission) {
 	for _, doc := range documents {
 		region, listed := doc.Region(attested.Region())
+		// Skip a document that records no readmission of the region, or one that kept the entry.
 		if !listed || region.Keeps.Entries == 0 || index < region.Keeps.Entries {
 			continue
 		}

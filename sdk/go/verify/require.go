@@ -56,7 +56,8 @@ func (t *Trust) RequireProof(bundle []byte, want Expected) (key string, err erro
 	return report.Call.Key, nil
 }
 
-// checkDecision requires a recent call that the region has allowed, and for which it did not take the agent's word.
+// checkDecision returns an error unless the entry is a recent, attested call that the region allowed without relying on
+// the agent's word for its arguments or its approval.
 func checkDecision(report *certificate.BundleReport, want *Expected) error {
 	recorded := report.Entry
 	age := time.Since(time.UnixMilli(recorded.ClockMillis()))
@@ -73,12 +74,13 @@ func checkDecision(report *certificate.BundleReport, want *Expected) error {
 	case report.Approval != nil && report.Approval.Kind == outcome.ApprovalClick:
 		return errors.New("the call was approved with a click, which anybody with the agent's key can claim")
 	case age.Abs() > want.MaxAge:
+		// The limit applies in both directions. Otherwise a call dated in the future would stay valid for longer.
 		return fmt.Errorf("the call is %v old, and the maximum age is %v", age.Round(time.Second), want.MaxAge)
 	}
 	return nil
 }
 
-// checkCall requires that an allowed call is the expected one.
+// checkCall returns an error unless the call has the expected region, agent, tool and arguments.
 func checkCall(report *certificate.BundleReport, want *Expected) error {
 	recorded := report.Entry
 	agent := cmp.Or(recorded.Outcome.Agent, &outcome.AgentStatus{}).Name
@@ -107,7 +109,8 @@ func checkCall(report *certificate.BundleReport, want *Expected) error {
 	return nil
 }
 
-// isEqualJSON compares JSON values. Numbers are compared by their exact value, because programs write 90 also as 90.0.
+// isEqualJSON reports whether two JSON values are equal. Numbers are compared by their exact value, because programs
+// also write 90 as 90.0.
 func isEqualJSON(a, b pci.Value) bool {
 	switch {
 	case a.Kind() != b.Kind():

@@ -90,7 +90,8 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	return summary
 }
 
-// describeApproval says who has let an accepted proof pass.
+// describeApproval returns the clause that follows the verdict and says how a proof was approved, and by whom. rule
+// names the rules that applied, and may be "".
 func describeApproval(proven *certificate.Approval, rule string) string {
 	if rule != "" {
 		rule = " (rule " + rule + ")"
@@ -113,7 +114,8 @@ func describeApproval(proven *certificate.Approval, rule string) string {
 	}
 }
 
-// describeAction says what a proof asks for.
+// describeAction describes what the bundle's proof asks the region to do. It returns the bare action name if the action
+// table has no words for it.
 func describeAction(report *certificate.BundleReport) string {
 	proof := report.Entry.Envelope
 	name := proof.Payload.Action
@@ -129,6 +131,7 @@ func describeAction(report *certificate.BundleReport) string {
 		return name
 	}
 
+	// Name the action's subject if the data has one.
 	for _, field := range []string{"agent_id", "name", "child", "owner"} {
 		if subject := data.At(field).String(); subject != "" && words.BeforeName != "" {
 			return words.Do + " " + words.BeforeName + " " + subject
@@ -137,8 +140,8 @@ func describeAction(report *certificate.BundleReport) string {
 	return words.Do + " " + words.Object
 }
 
-// describeStep says what a transition does, with its arguments and description if the bundle has them. call is nil if the step
-// is not a call.
+// describeStep describes a transition, with its arguments and description if the bundle has them. call is nil if the
+// step is not a call.
 func describeStep(data pci.Value, attachments []attachment.Attachment, call *certificate.Call) string {
 	text := "a step"
 	if call != nil {
@@ -158,7 +161,8 @@ func describeStep(data pci.Value, attachments []attachment.Attachment, call *cer
 	return text
 }
 
-// describeToolCall returns a call with its arguments. Without them, it has the amounts that the agent signed.
+// describeToolCall formats a call with its arguments. If the bundle lacks them, it lists the amounts that the agent
+// signed, and says why the arguments are missing.
 func describeToolCall(data pci.Value, call *certificate.Call) string {
 	if call.Arguments != "" {
 		return action.FormatCall(call.Tool, call.Arguments, action.ValueBytesMax)

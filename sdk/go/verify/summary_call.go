@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// hashDigits is how much of a constitution's hash a summary has. `bizra constitution show` accepts that.
+// hashDigits is the length of a constitution's hash in a summary. `bizra constitution show` accepts such a prefix.
 const hashDigits = 16
 
 // describeGrant says where the approver's signature is, and what it covers.
@@ -34,8 +34,8 @@ func describeGrant(report *certificate.BundleReport) string {
 	}
 }
 
-// describeApprovalRequest returns the call as its approver read it. That is only of interest if the arguments are missing, because
-// a valid bundle has the same ones in both places.
+// describeApprovalRequest formats the call as its approver read it. It returns "" if the bundle has the arguments,
+// because a valid bundle has the same ones in both places.
 func describeApprovalRequest(report *certificate.BundleReport) string {
 	if report.Approval == nil || report.Approval.Request == "" || report.Call.Arguments != "" {
 		return ""
@@ -52,7 +52,8 @@ func describeApprovalRequest(report *certificate.BundleReport) string {
 	return call + " (self-reported by the agent)"
 }
 
-// describePolicy names the rules that applied to a call.
+// describePolicy names the constitution that applied to a call. It adds whether the region had its own rules, and
+// whether the agent's machine reports a different constitution.
 func describePolicy(report *certificate.BundleReport) string {
 	hash := report.Call.PolicyHash
 	if hash == "" {
@@ -60,7 +61,7 @@ func describePolicy(report *certificate.BundleReport) string {
 	}
 	text := fmt.Sprintf("constitution %.*s", hashDigits, hash)
 
-	// Without a layer of the region, the id of the policy is the beginning of the hash.
+	// If the region adds no rules of its own, the policy ID is a prefix of the constitution's hash.
 	if analysis := report.Entry.Analysis; analysis != nil && !strings.HasPrefix(hash, analysis.Policy) {
 		text += ", and the region's own rules"
 	}
@@ -70,7 +71,8 @@ func describePolicy(report *certificate.BundleReport) string {
 	return text
 }
 
-// describeResult says what the agent reported about a call, and where.
+// describeResult describes the result that the agent reported for a call and in which entry, or why the bundle has
+// none.
 func describeResult(report *certificate.BundleReport) string {
 	call := report.Call
 	switch {
