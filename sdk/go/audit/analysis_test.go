@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // nodeWithAttachments is a node that serves one attachment on each page.
@@ -63,9 +65,9 @@ func TestAudit_ReplaysAnalyses(t *testing.T) {
 	cfg := s.config(progress)
 	analyzing(&cfg)
 	report, err := audit.Run(t.Context(), cfg)
-	if err != nil || report.Calls.Analyses[leaderanalysis.Confirmed] != 2 || report.Calls.Analyses[leaderanalysis.Unavailable] != 1 {
-		t.Fatalf("an honest ledger: %+v, %v; want 2 confirmed analyses and 1 erased", report.Calls, err)
-	}
+	check.NoError(t, err)
+	check.Equal(t, report.Calls.Analyses[leaderanalysis.Confirmed], 2)
+	check.Equal(t, report.Calls.Analyses[leaderanalysis.Unavailable], 1)
 
 	// A second audit must not resume after the fault.
 	s.recordHarmfulCall(t, "eve", false)
@@ -96,10 +98,49 @@ func TestAudit_ToleratesReadReplicaWithoutAttachments(t *testing.T) {
 	}
 
 	report, err := run(wire.TypeNoAttachments)
-	if err != nil || report.Calls.Analyses[leaderanalysis.Unavailable] != 1 {
-		t.Errorf("a read replica: %+v, %v; want 1 analysis that is not confirmed", report.Calls, err)
-	}
+	check.NoError(t, err)
+	check.Equal(t, report.Calls.Analyses[leaderanalysis.Unavailable], 1)
 	if _, err := run("about:blank"); err == nil {
 		t.Error("the audit ignores the attachments of a voter that is unavailable")
 	}
+}
+
+func TestAttachments_ReturnsOnlyThoseSignedByEntry(t *testing.T) {
+	s := &nodeWithAttachments{fakeNode: newFakeNode(t, 1)}
+	s.recordHarmfulCall(t, "ada", true)
+	signed := s.attachments[0]
+	call := check.Must(audit.ParseEntry(check.Must(s.ledger.Entry(signed.Index))))
+	countIfServed := func(index int64, text string) int {
+		page := nodeWithPage{s.fakeNode, []wire.EntryAttachment{{Index: index, Salt: signed.Salt, Text: text}}}
+		return len(check.Must(audit.NewAttachments(page, "").Of(t.Context(), call)))
+	}
+
+	check.Equal(t, countIfServed(signed.Index, signed.Text), 1)
+	check.Equal(t, countIfServed(signed.Index, `{"command":"ls"}`), 0)
+	check.Equal(t, countIfServed(signed.Index-1, signed.Text), 0)
+}
+
+// nodeWithPage is a node that serves the same attachments for every entry.
+type nodeWithPage struct {
+	*fakeNode
+	page []wire.EntryAttachment
+}
+
+func (s nodeWithPage) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
+	return &wire.EntryAttachments{Attachments: s.page}, nil
+}
+
+func TestAudit_ReplaysAnalysisUnderItsOwnPolicy(t *testing.T) {
+	s := &nodeWithAttachments{fakeNode: newFakeNode(t, 1)}
+	s.recordHarmfulCall(t, "before", true)
+	s.region.Adopt(fsmtest.Stricter)
+	s.docs[hexDigest(s.region.Document())] = s.region.Document().Canonical()
+	s.recordHarmfulCall(t, "after", true) // the same certificate covers the adoption and this call
+
+	cfg := s.config(store.NewMemory())
+	cfg.Source = s
+	cfg.Analyzer = leaderanalysis.NewEngine()
+	report, err := audit.Run(t.Context(), cfg)
+	check.NoError(t, err)
+	check.Equal(t, report.Calls.Analyses[leaderanalysis.Confirmed], 2)
 }

@@ -168,9 +168,8 @@ func (s *fakeNode) wantInvalid(t *testing.T, st store.Store, says string, change
 		f(&cfg)
 	}
 	report, err := audit.Run(t.Context(), cfg)
-	if !errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), says) {
-		t.Fatalf("found %v, want %q", err, says)
-	}
+	check.ErrorIs(t, err, audit.ErrInvalid)
+	checkErrorContains(t, err, says)
 	return report
 }
 
@@ -190,8 +189,11 @@ func TestAudit_ResumesAfterInterruption(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "audit")
 	total := s.certs[len(s.certs)-1].Size
 	size, _ := s.ledger.Size()
-	if total < int64(check.ByTier(1000, 3000)) || size <= total {
-		t.Fatalf("%d entries, of which %d are attested", size, total)
+	if want := int64(check.ByTier(1000, 3000)); total < want {
+		t.Fatalf("%d entries are attested, want at least %d", total, want)
+	}
+	if size <= total {
+		t.Fatalf("the ledger has %d entries, want more than the %d attested ones", size, total)
 	}
 
 	runs, certificates := 0, int64(0)
@@ -202,9 +204,13 @@ func TestAudit_ResumesAfterInterruption(t *testing.T) {
 		s.bundlesServed, s.failAt = 0, failAt
 		cfg := s.config(st)
 		cfg.Progress = func(done, of int64) {
-			if done < last || done > of || of != s.certs[len(s.certs)-1].Size {
-				t.Errorf("progress %d of %d after %d", done, of, last)
+			if done < last {
+				t.Errorf("progress went back from %d to %d", last, done)
 			}
+			if done > of {
+				t.Errorf("progress is %d of only %d", done, of)
+			}
+			check.Equal(t, of, s.certs[len(s.certs)-1].Size)
 			last = done
 		}
 
@@ -222,32 +228,41 @@ func TestAudit_ResumesAfterInterruption(t *testing.T) {
 		before := last
 		report, err := run(3)
 		if err == nil {
-			if report.Entries != total || report.Attested == nil || report.Attested.Checkpoint.Size != total || len(report.Attested.Cosigners) != 2 {
-				t.Fatalf("finished audit = %+v, want %d entries, attested by 2 cosigners", report, total)
+			check.Equal(t, report.Entries, total)
+			if report.Attested == nil {
+				t.Fatal("the finished audit has no certificate")
 			}
+			check.Equal(t, report.Attested.Checkpoint.Size, total)
+			check.Equal(t, len(report.Attested.Cosigners), 2)
 			break
 		}
 
-		if !errors.Is(err, errInterrupted) || report.Resumed != before || report.Entries <= before {
-			t.Fatalf("run %d from %d: %+v, %v", runs, before, report, err)
+		check.ErrorIs(t, err, errInterrupted)
+		if report.Resumed != before {
+			t.Fatalf("run %d resumed at %d, want %d", runs, report.Resumed, before)
+		}
+		if report.Entries <= before {
+			t.Fatalf("run %d ended at %d entries, want more than %d", runs, report.Entries, before)
 		}
 	}
 
-	if runs < check.ByTier(3, 5) || certificates != int64(len(s.certs)) {
-		t.Errorf("%d runs checked %d certificates of %d", runs, certificates, len(s.certs))
+	if want := check.ByTier(3, 5); runs < want {
+		t.Errorf("the audit took %d runs, want at least %d", runs, want)
 	}
+	check.Equal(t, certificates, int64(len(s.certs)))
 
 	s.certify(t, s.region.Seal())
 	s.grow(t, "more", 700)
 	report, err := run(0)
-	if err != nil || report.Resumed != total || report.Entries != s.certs[len(s.certs)-1].Size {
-		t.Fatalf("next audit = %+v, %v; want it to go from %d to the latest certificate", report, err, total)
-	}
+	check.NoError(t, err)
+	check.Equal(t, report.Resumed, total)
+	check.Equal(t, report.Entries, s.certs[len(s.certs)-1].Size)
 
 	report, err = run(0)
-	if err != nil || report.Resumed != report.Entries || report.Certificates != 1 || s.bundlesServed != 0 {
-		t.Errorf("an audit of nothing new read %d bundles: %+v, %v", s.bundlesServed, report, err)
-	}
+	check.NoError(t, err)
+	check.Equal(t, report.Resumed, report.Entries)
+	check.Equal(t, report.Certificates, 1)
+	check.Equal(t, s.bundlesServed, 0)
 }
 
 func TestAudit_StopsWhenCanceled(t *testing.T) {
@@ -259,9 +274,9 @@ func TestAudit_StopsWhenCanceled(t *testing.T) {
 			cancel()
 		}
 	}
-	if _, err := audit.Run(ctx, cfg); !errors.Is(err, context.Canceled) || errors.Is(err, audit.ErrInvalid) {
-		t.Errorf("canceled audit = %v, want context.Canceled and not ErrInvalid", err)
-	}
+	_, err := audit.Run(ctx, cfg)
+	check.ErrorIs(t, err, context.Canceled)
+	checkErrorIsNot(t, err, audit.ErrInvalid)
 }
 
 // resignCertificate makes all regions sign a changed checkpoint, which no single region could do.
@@ -488,10 +503,14 @@ func TestAudit_RejectsForgedCertificate(t *testing.T) {
 
 func TestAudit_RejectsForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
-		_, err := audit.Run(t.Context(), audit.Config{Source: c, Store: store.NewMemory(), Document: c.Trusted})
-		if c.Valid() && err != nil || !c.Valid() && !errors.Is(err, audit.ErrInvalid) {
-			t.Errorf("%s: got %v, want it valid: %t", c.Name, err, c.Valid())
-		}
+		t.Run(c.Name, func(t *testing.T) {
+			_, err := audit.Run(t.Context(), audit.Config{Source: c, Store: store.NewMemory(), Document: c.Trusted})
+			if c.Valid() {
+				check.NoError(t, err)
+			} else {
+				check.ErrorIs(t, err, audit.ErrInvalid)
+			}
+		})
 	}
 }
 
@@ -514,9 +533,11 @@ func TestAudit_DetectsFork(t *testing.T) {
 	if other.certs[len(other.certs)-1].Size <= 601 {
 		t.Fatalf("certificates of the fork = %+v, want one of more than 601 entries", other.certs)
 	}
-	if report := other.wantInvalid(t, st, "the region's ledger has forked"); report.Entries != 0 || other.bundlesServed != 0 {
-		t.Errorf("something of the fork was executed: %+v", report)
-	}
+
+	// Nothing of the fork is replayed.
+	report := other.wantInvalid(t, st, "the region's ledger has forked")
+	check.Equal(t, report.Entries, 0)
+	check.Equal(t, other.bundlesServed, 0)
 
 	// Of the same length.
 	third := newFakeNode(t, 700)
@@ -556,21 +577,22 @@ func TestAudit_FollowsTrustedDocument(t *testing.T) {
 			cfg := s.config(store.NewMemory())
 			cfg.Document = c.own
 			report, err := audit.Run(t.Context(), cfg)
-			switch {
-			case c.valid && (err != nil || report.Document.Version != 2 || report.Certificates != 2):
-				t.Errorf("audit = %+v, %v; want document version 2 and 2 certificates", report, err)
-			case !c.valid && !errors.Is(err, audit.ErrInvalid):
-				t.Errorf("audit = %+v, %v; want ErrInvalid", report, err)
+			if !c.valid {
+				check.ErrorIs(t, err, audit.ErrInvalid)
+				return
 			}
+			check.NoError(t, err)
+			check.Equal(t, report.Document.Version, 2)
+			check.Equal(t, report.Certificates, 2)
 		})
 	}
 
 	delete(s.docs, hexDigest(next.Document))
 	cfg := s.config(store.NewMemory())
 	cfg.Document = first
-	if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrInvalid) || !errors.Is(err, wire.ErrNotFound) {
-		t.Errorf("a document that the node does not give: %v", err)
-	}
+	_, err := audit.Run(t.Context(), cfg)
+	check.ErrorIs(t, err, wire.ErrNotFound)
+	checkErrorIsNot(t, err, audit.ErrInvalid)
 
 	s.docs[hexDigest(next.Document)] = first.Canonical()
 	s.wantInvalid(t, store.NewMemory(), "wrong content", func(cfg *audit.Config) { cfg.Document = first })
@@ -593,12 +615,14 @@ func TestAudit_SetupErrorsAreNotInvalidLedger(t *testing.T) {
 			cfg.Document = fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].Name = "z" }).Document
 		}, `region "a"`},
 	} {
-		copied := *s
-		cfg := copied.config(store.NewMemory())
-		c.change(&copied, &cfg)
-		if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
-		}
+		t.Run(name, func(t *testing.T) {
+			copied := *s
+			cfg := copied.config(store.NewMemory())
+			c.change(&copied, &cfg)
+			_, err := audit.Run(t.Context(), cfg)
+			checkErrorContains(t, err, c.says)
+			checkErrorIsNot(t, err, audit.ErrInvalid)
+		})
 	}
 
 	st := store.NewMemory()
@@ -610,9 +634,9 @@ func TestAudit_SetupErrorsAreNotInvalidLedger(t *testing.T) {
 	again.region = testregion.New(t, s.region.Fed, "b")
 	seal := again.region.Seal()
 	again.latest = again.region.Certify(seal)
-	if _, err := audit.Run(t.Context(), again.config(st)); err == nil || errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), "directory") {
-		t.Errorf("the store of another region: %v", err)
-	}
+	_, err := audit.Run(t.Context(), again.config(st))
+	checkErrorContains(t, err, "directory")
+	checkErrorIsNot(t, err, audit.ErrInvalid)
 }
 
 // TestAudit_AcceptsWitnessedCertificates checks that signatures of outside witnesses do no harm.
@@ -623,9 +647,9 @@ func TestAudit_AcceptsWitnessedCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.latest = certificate.WithWitnesses(s.latest, line)
-	if report, err := audit.Run(t.Context(), s.config(store.NewMemory())); err != nil || report.Certificates != 1 {
-		t.Errorf("audit with a witness = %+v, %v; want 1 certificate", report, err)
-	}
+	report, err := audit.Run(t.Context(), s.config(store.NewMemory()))
+	check.NoError(t, err)
+	check.Equal(t, report.Certificates, 1)
 }
 
 func bodyOf(t *testing.T, note []byte) []byte {
@@ -635,4 +659,60 @@ func bodyOf(t *testing.T, note []byte) []byte {
 		t.Fatal(err)
 	}
 	return body
+}
+
+func TestAudit_RejectsEarlierCertificateOfOtherSizeOrRegion(t *testing.T) {
+	s := newFakeNode(t, 1)
+	s.certify(t, s.region.Seal())
+	s.grow(t, "more", 1)
+	s.certify(t, s.region.Seal())
+	check.Must(audit.Run(t.Context(), s.config(store.NewMemory())))
+
+	otherSize := s.clone()
+	otherSize.certs[0].Size--
+	otherSize.wantInvalid(t, store.NewMemory(), "but the node listed it under")
+
+	s.resignCertificate(t, 0, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" })
+	s.wantInvalid(t, store.NewMemory(), "but the node listed it under")
+}
+
+func TestAudit_RejectsStoreOfOtherFederation(t *testing.T) {
+	first := newFakeNode(t, 1)
+	first.certify(t, first.region.Seal())
+	st := store.NewMemory()
+	check.Must(audit.Run(t.Context(), first.config(st)))
+
+	other := newFakeNode(t, 1, func(d *federation.Document) { d.Name = "other" })
+	other.certify(t, other.region.Seal())
+	cfg := other.config(st)
+	cfg.Document = nil
+	_, err := audit.Run(t.Context(), cfg)
+	checkErrorContains(t, err, "holds an audit of region")
+}
+
+func TestAudit_RejectsLedgerBehindTrustedDocument(t *testing.T) {
+	s := newFakeNode(t, 1)
+	s.certify(t, s.region.Seal())
+	check.Must(audit.Run(t.Context(), s.config(store.NewMemory())))
+
+	trustNext := func(cfg *audit.Config) { cfg.Document = s.region.Fed.Next(fsmtest.Stricter).Document }
+	s.wantInvalid(t, store.NewMemory(), "but yours is version 2", trustNext)
+}
+
+// checkErrorContains fails the test unless err has the given text in its message.
+func checkErrorContains(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil {
+		t.Fatalf("got no error, want one with %q", text)
+	}
+	if !strings.Contains(err.Error(), text) {
+		t.Fatalf("got %v, want an error with %q", err, text)
+	}
+}
+
+func checkErrorIsNot(t *testing.T, err, target error) {
+	t.Helper()
+	if errors.Is(err, target) {
+		t.Errorf("got %v, want it not to match %v", err, target)
+	}
 }

@@ -51,8 +51,11 @@ func TestAudit_ResumesAfterEachStoreFault(t *testing.T) {
 				check.NoError(t, err)
 				break
 			}
-			if !errors.Is(err, errInjected) || errors.Is(err, audit.ErrInvalid) {
-				t.Errorf("after %d operations: got %v, want only the fault", successes, err)
+			if !errors.Is(err, errInjected) {
+				t.Errorf("after %d operations: got %v, want the fault", successes, err)
+			}
+			if errors.Is(err, audit.ErrInvalid) {
+				t.Errorf("after %d operations: got %v, want no ErrInvalid", successes, err)
 			}
 			if got := check.Must(audit.Run(t.Context(), s.config(st))).Entries; got != s.region.Machine.Size() {
 				t.Errorf("the next audit has replayed %d entries, want all", got)

@@ -6,6 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // FuzzBundle checks that a bundle from a node is refused, or has exactly the expected number of entries.
@@ -36,16 +37,21 @@ func FuzzBundle(f *testing.F) {
 			}
 		}
 
-		if len(entries) != int(count) || bytes != len(data) {
-			t.Fatalf("%d entries of %d bytes in all, from %d bytes", len(entries), bytes, len(data))
+		if got := len(entries); got != int(count) {
+			t.Fatalf("got %d entries, want %d", got, int(count))
 		}
+		check.Equal(t, bytes, len(data))
 
 		b := &bundle{entries: entries}
 		b.parse()
 		for i, e := range b.parsed {
-			if b.err == nil && (e == nil || string(e.AppendCanonical(nil)) != string(entries[i])) {
-				t.Fatalf("entry %d is not what was read", i)
+			if b.err != nil {
+				break
 			}
+			if e == nil {
+				t.Fatalf("entry %d was not parsed", i)
+			}
+			check.Equal(t, string(e.AppendCanonical(nil)), string(entries[i]))
 		}
 	})
 }

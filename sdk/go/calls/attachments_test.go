@@ -6,7 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func rowWithInput(t *testing.T, text string) *Row {
@@ -30,8 +32,14 @@ func TestShorten_PaddingHidesNoArgument(t *testing.T) {
 	} {
 		row := rowWithInput(t, "{"+padding+`"z":90000}`)
 		Shorten(&row.Call)
-		if !row.ArgumentsCut || !json.Valid([]byte(row.Arguments)) || !strings.Contains(row.Arguments, want) {
-			t.Errorf("the list has %s, want valid JSON with %s", row.Arguments, want)
+		if !row.ArgumentsCut {
+			t.Errorf("the arguments %s are not marked as cut", row.Arguments)
+		}
+		if !json.Valid([]byte(row.Arguments)) {
+			t.Errorf("the list has %s, want valid JSON", row.Arguments)
+		}
+		if !strings.Contains(row.Arguments, want) {
+			t.Errorf("the list has %s, want %s in it", row.Arguments, want)
 		}
 	}
 }
@@ -47,4 +55,24 @@ func FuzzArguments(f *testing.F) {
 			t.Errorf("a list has %d bytes of arguments", len(row.Arguments))
 		}
 	})
+}
+
+func TestRef_SelectsAttachmentByDigest(t *testing.T) {
+	wanted, other := attachment.Attachment{Text: "wanted"}, attachment.Attachment{Text: "other"}
+	sum := wanted.Sum()
+	ref := Ref{Sum: sum[:]}
+
+	check.Equal(t, ref.In([]attachment.Attachment{other, wanted}), "wanted")
+	check.Equal(t, ref.In([]attachment.Attachment{other}), "")
+}
+
+func TestMatchesSession_RejectsOtherSession(t *testing.T) {
+	row := Row{Call: wire.Call{Session: "own"}}
+	for session, want := range map[string]bool{"own": true, "other": false} {
+		t.Run(session, func(t *testing.T) {
+			matches, _, err := row.MatchesSession(session, nil)
+			check.NoError(t, err)
+			check.Equal(t, matches, want)
+		})
+	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestComplete_AttachmentModes(t *testing.T) {
@@ -27,23 +28,36 @@ func TestComplete_AttachmentModes(t *testing.T) {
 	}
 
 	for mode, attachments := range map[string]int{"": 3, client.AttachmentsBeside: 3, client.AttachmentsNone: 0, client.AttachmentsPlain: 0} {
-		proof := sign(payload, client.Sender{Attachments: mode}, client.Context{})
-		data := string(proof.Payload.Data.AppendCanonical(nil))
-		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
-		if plain != (mode == client.AttachmentsPlain) || len(proof.Attachments) != attachments || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
-			t.Errorf("%q: %d attachments beside %s", mode, len(proof.Attachments), data)
-		}
+		t.Run("mode "+mode, func(t *testing.T) {
+			proof := sign(payload, client.Sender{Attachments: mode}, client.Context{})
+			data := string(proof.Payload.Data.AppendCanonical(nil))
+			plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
+			check.Equal(t, plain, mode == client.AttachmentsPlain)
+			check.Equal(t, len(proof.Attachments), attachments)
+			if !strings.Contains(data, `"tool":"move"`) {
+				t.Errorf("the data is %s, want the tool in it", data)
+			}
+			if !strings.Contains(data, "T-1") {
+				t.Errorf("the data is %s, want T-1 in it", data)
+			}
+		})
 	}
 
 	// The directories go wherever the input goes.
 	dirs := client.Directories{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
 	for mode, sent := range map[string]bool{client.AttachmentsBeside: true, client.AttachmentsNone: false} {
-		proof := sign(payload, client.Sender{Attachments: mode, Directories: dirs}, client.Context{})
-		data := proof.Payload.Data.Canonical()
-		isSent := strings.Contains(string(proof.Submission()), dirs.Home)
-		if isSent != sent || strings.Contains(data, dirs.Home) || strings.Contains(data, "effects") {
-			t.Errorf("%q: got %s, want no effects, and the directories only beside a sent input", mode, proof.Submission())
-		}
+		t.Run("directories in mode "+mode, func(t *testing.T) {
+			proof := sign(payload, client.Sender{Attachments: mode, Directories: dirs}, client.Context{})
+			data := proof.Payload.Data.Canonical()
+			isSent := strings.Contains(string(proof.Submission()), dirs.Home)
+			check.Equal(t, isSent, sent)
+			if strings.Contains(data, dirs.Home) {
+				t.Errorf("the data is %s, want no directory in it", data)
+			}
+			if strings.Contains(data, "effects") {
+				t.Errorf("the data is %s, want no effects", data)
+			}
+		})
 	}
 
 	p, err := client.ParsePayload([]byte(payload))

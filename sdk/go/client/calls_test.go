@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestAwaitIndex(t *testing.T) {
@@ -28,25 +28,31 @@ func TestAwaitIndex(t *testing.T) {
 			func(int) int { return 9 }, http.StatusOK, time.Millisecond, client.ErrIndexBehind, time.Millisecond,
 		},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			s := &fakeTransport{reply: func(n int, _ *http.Request, _ string) (*http.Response, error) {
-				if lag := c.lag(n); lag > 0 {
-					return newResponse(c.status, wire.MediaJSON, `{}`, wire.HeaderIndexBehind, strconv.Itoa(lag)), nil
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &fakeTransport{reply: func(n int, _ *http.Request, _ string) (*http.Response, error) {
+					if lag := c.lag(n); lag > 0 {
+						return newResponse(c.status, wire.MediaJSON, `{}`, wire.HeaderIndexBehind, strconv.Itoa(lag)), nil
+					}
+					return newResponse(http.StatusOK, wire.MediaJSON, `{"calls":[{"id":"7"}]}`), nil
+				}}
+				region := newClient(t, s, client.Config{})
+
+				ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
+				defer cancel()
+				reports := 0
+				page, err := region.Calls("").List(client.AwaitIndex(ctx, func(wire.IndexLag) { reports++ }), wire.CallQuery{})
+
+				took := time.Since(s.began)
+				check.ErrorIs(t, err, c.want)
+				if hasCall := len(page.Calls) == 1; hasCall != (c.want == nil) {
+					t.Errorf("got the calls %+v, want one only without an error", page.Calls)
 				}
-				return newResponse(http.StatusOK, wire.MediaJSON, `{"calls":[{"id":"7"}]}`), nil
-			}}
-			region := newClient(t, s, client.Config{})
-
-			ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
-			defer cancel()
-			reports := 0
-			page, err := region.Calls("").List(client.AwaitIndex(ctx, func(wire.IndexLag) { reports++ }), wire.CallQuery{})
-
-			took := time.Since(s.began)
-			if !errors.Is(err, c.want) || (len(page.Calls) == 1) != (c.want == nil) || took != c.took || reports == 0 {
-				t.Errorf("%s: %+v and %v after %v and %d reports, want %v after %v",
-					name, page, err, took, reports, c.want, c.took)
-			}
+				check.Equal(t, took, c.took)
+				if reports == 0 {
+					t.Error("the lag was never reported")
+				}
+			})
 		})
 	}
 }

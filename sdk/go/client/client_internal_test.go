@@ -27,8 +27,11 @@ func TestClient_StartsNoAttemptAfterRetryFor(t *testing.T) {
 
 		began := time.Now()
 		_, err = c.Policy(t.Context())
-		if took := time.Since(began); err == nil || took < limit-attempt || took > limit+attempt {
-			t.Errorf("got %v after %v, want an error after about %v", err, took, limit)
+		if err == nil {
+			t.Error("Policy succeeds, want an error")
+		}
+		if took := time.Since(began); (took - limit).Abs() > attempt {
+			t.Errorf("Policy returned after %v, want about %v", took, limit)
 		}
 	})
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -118,16 +117,21 @@ func TestClient_Retries(t *testing.T) {
 				}}
 				cl := newClient(t, s, client.Config{RetriesMax: 3})
 				st, err := cl.Status(t.Context())
-				if c.err == "" && (err != nil || st.Node != "a-1") {
-					t.Errorf("Status = %+v, %v; want that of node a-1", st, err)
+				if c.err == "" {
+					check.NoError(t, err)
+					check.Equal(t, st.Node, "a-1")
 				}
-				if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
-					t.Errorf("error %v, want one that says %q", err, c.err)
+				if c.err != "" {
+					checkErrorContains(t, err, c.err)
 				}
 
 				took := time.Since(s.began)
-				if len(s.requests) != c.attempts || took < c.least || took > c.most {
-					t.Errorf("%d attempts in %v, want %d in %v to %v", len(s.requests), took, c.attempts, c.least, c.most)
+				check.Equal(t, len(s.requests), c.attempts)
+				if took < c.least {
+					t.Errorf("the request took %v, want at least %v", took, c.least)
+				}
+				if took > c.most {
+					t.Errorf("the request took %v, want at most %v", took, c.most)
 				}
 			})
 		})
@@ -165,9 +169,9 @@ func TestClient_FailsOverToNextNode(t *testing.T) {
 			hosts = append(hosts, x.host)
 		}
 
-		if want := []string{"one", "two", "three", "three"}; !slices.Equal(hosts, want) || time.Since(s.began) != 0 {
-			t.Errorf("asked %v after %v, want %v without a pause: others are there to be asked",
-				hosts, time.Since(s.began), want)
+		check.Equal(t, hosts, []string{"one", "two", "three", "three"})
+		if took := time.Since(s.began); took != 0 {
+			t.Errorf("the failover took %v, want no delay while other nodes are left", took)
 		}
 
 		down["three"], down["one"] = true, false
@@ -187,9 +191,11 @@ func TestClient_AsksEachReadReplicaOnceForAttachments(t *testing.T) {
 		c := newClient(t, s, client.Config{URLs: []string{"http://one", "http://two"}})
 		_, err := c.EntryAttachments(t.Context(), 0, "")
 		refusal, responded := errors.AsType[*wire.Problem](err)
-		if !responded || refusal.Type != wire.TypeNoAttachments || len(s.requests) != 2 {
-			t.Errorf("%d requests end with %v, want one for each node, and their problem", len(s.requests), err)
+		if !responded {
+			t.Fatalf("got %v, want the nodes' problem", err)
 		}
+		check.Equal(t, refusal.Type, wire.TypeNoAttachments)
+		check.Equal(t, len(s.requests), 2)
 	})
 }
 
@@ -200,16 +206,17 @@ func TestClient_Timeouts(t *testing.T) {
 			return nil, r.Context().Err()
 		}}
 		c := newClient(t, s, client.Config{AttemptTimeout: 2 * time.Second, RetriesMax: 1})
-		if _, err := c.Status(t.Context()); !errors.Is(err, context.DeadlineExceeded) || len(s.requests) != 2 {
-			t.Errorf("%v after %d attempts", err, len(s.requests))
-		}
+		_, err := c.Status(t.Context())
+		check.ErrorIs(t, err, context.DeadlineExceeded)
+		check.Equal(t, len(s.requests), 2)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 
-		if _, err := c.Status(ctx); !errors.Is(err, context.DeadlineExceeded) || len(s.requests) != 3 {
-			t.Errorf("%v after %d attempts: a caller that has given up is not waited for", err, len(s.requests))
-		}
+		// There is no retry once the caller's context is done.
+		_, err = c.Status(ctx)
+		check.ErrorIs(t, err, context.DeadlineExceeded)
+		check.Equal(t, len(s.requests), 3)
 	})
 }
 
@@ -312,9 +319,10 @@ func TestClient_RequestPaths(t *testing.T) {
 		if err := do(); err != nil {
 			t.Error(err)
 		}
-		if len(s.requests) != 1 || s.requests[0].path != want {
-			t.Errorf("asked for %v, want %s", s.requests, want)
+		if len(s.requests) != 1 {
+			t.Fatalf("got the requests %v, want only %s", s.requests, want)
 		}
+		check.Equal(t, s.requests[0].path, want)
 	}
 }
 
@@ -331,9 +339,10 @@ func TestNew_RejectsInvalidConfig(t *testing.T) {
 		"a password":  {client.Config{URLs: []string{"http://u:p@x"}}, "u:xxxxx@x"},
 		"backward":    {client.Config{URLs: []string{"http://x"}, BackoffMin: time.Hour}, "BackoffMin"},
 	} {
-		if _, err := client.New(c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
-		}
+		t.Run(name, func(t *testing.T) {
+			_, err := client.New(c.cfg)
+			checkErrorContains(t, err, c.says)
+		})
 	}
 }
 
@@ -348,8 +357,9 @@ func TestClient_ErrorUsesNameInsteadOfURL(t *testing.T) {
 	defer c.Close()
 
 	_, err = c.Status(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "at region eu") || strings.Contains(err.Error(), "http://") {
-		t.Errorf("the error is %v, want one that names the region and no URL", err)
+	checkErrorContains(t, err, "at region eu")
+	if strings.Contains(err.Error(), "http://") {
+		t.Errorf("the error is %v, want no URL in it", err)
 	}
 }
 
@@ -379,9 +389,9 @@ func TestClient_RejectsInvalidArgumentsWithoutRequest(t *testing.T) {
 		"enable attachments":            withApproval("bob", client.Sender{Key: key, Attachments: client.AttachmentsNone}),
 		"unsupported type: chan string": withApproval(make(chan string), sender),
 	} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
+		t.Run(want, func(t *testing.T) {
+			checkErrorContains(t, err, want)
+		})
 	}
 	if len(node.requests) > 0 {
 		t.Errorf("the client sent %v, want nothing", node.requests)
@@ -416,9 +426,9 @@ func TestClient_RejectsMisleadingResponses(t *testing.T) {
 		"a different call":       errorOf(c.Request(ctx, "ada", "call", nil)),
 		"decode response":        errorOf(c.Attachments(ctx, "1", "")),
 	} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
+		t.Run(want, func(t *testing.T) {
+			checkErrorContains(t, err, want)
+		})
 	}
 }
 

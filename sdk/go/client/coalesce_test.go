@@ -91,8 +91,10 @@ func newConcurrentCallers(t *testing.T) *concurrentCallers {
 
 func (c *concurrentCallers) mustAccept(ctx context.Context, proof string) {
 	receipt, err := c.client.Submit(ctx, []byte(proof))
-	if err != nil || receipt.Digest != strings.TrimSpace(proof) {
-		c.t.Errorf("the good proof %.20q got %+v, %v; want its receipt", proof, receipt, err)
+	if err != nil {
+		c.t.Errorf("the good proof %.20q got %v, want its receipt", proof, err)
+	} else if receipt.Digest != strings.TrimSpace(proof) {
+		c.t.Errorf("the good proof %.20q got the receipt of %.20q", proof, receipt.Digest)
 	}
 }
 
@@ -163,9 +165,10 @@ func TestSharedRequest_CancellationAffectsNoOtherCall(t *testing.T) {
 					_, err := c.client.Submit(ctx, proof)
 					proof[0] = '\n' // the buffer is the caller's again
 
-					if took := time.Since(c.node.began); !errors.Is(err, want) || took != timeout {
-						t.Errorf("got %v after %v, want %v after %v", err, took, want, timeout)
+					if !errors.Is(err, want) {
+						t.Errorf("got %v, want %v", err, want)
 					}
+					check.Equal(t, time.Since(c.node.began), timeout)
 				})
 				synctest.Wait()
 				c.startCalls(t.Context(), "b", "c")
@@ -279,8 +282,11 @@ func TestSharedRequest_HonorsRetryAfter(t *testing.T) {
 			c.Wait()
 
 			retries := c.node.requests[2:]
-			if len(retries) != wantRetries || retries[0].at < 7*time.Second {
-				t.Errorf("after status %d came %v, want %d requests after 7s", status, retries, wantRetries)
+			if len(retries) != wantRetries {
+				t.Fatalf("after status %d came %v, want %d requests", status, retries, wantRetries)
+			}
+			if retries[0].at < 7*time.Second {
+				t.Errorf("after status %d the first retry came at %v, want at least 7s", status, retries[0].at)
 			}
 		})
 	}

@@ -9,8 +9,11 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var (
@@ -59,13 +62,15 @@ func TestComplete(t *testing.T) {
 			if err := env.Verify(); err != nil {
 				t.Error(err)
 			}
-			if got := string(env.Payload.Data.AppendCanonical(nil)); got != c.data || env.Payload.PolicyHash != c.policy || env.Payload.StateHash != c.state {
-				t.Errorf("data %s, policy %s, state %s", got, env.Payload.PolicyHash, env.Payload.StateHash)
-			}
-			if env.Metadata.IhsanScore != 1 || env.Metadata.SNRScore != 1 || env.Sender.AgentType != "PAT" ||
-				env.Sender.AgentID != fmt.Sprintf("agent-%x", key.Public())[:22] {
-				t.Errorf("defaults: %+v %+v", env.Metadata, env.Sender)
-			}
+			check.Equal(t, string(env.Payload.Data.AppendCanonical(nil)), c.data)
+			check.Equal(t, env.Payload.PolicyHash, c.policy)
+			check.Equal(t, env.Payload.StateHash, c.state)
+
+			// The defaults.
+			check.Equal(t, env.Metadata.IhsanScore, 1)
+			check.Equal(t, env.Metadata.SNRScore, 1)
+			check.Equal(t, env.Sender.AgentType, "PAT")
+			check.Equal(t, env.Sender.AgentID, fmt.Sprintf("agent-%x", key.Public())[:22])
 		})
 	}
 
@@ -106,9 +111,11 @@ func TestParsePayload_RejectsInvalidInput(t *testing.T) {
 		`{"action":"x","data":{},"state_hash":1}`: "state_hash",
 		`{"action":"x","action":"x","data":{}}`:   "",
 	} {
-		if _, err := client.ParsePayload([]byte(text)); pci.CodeOf(err) != pci.RejectSchema || !strings.Contains(err.Error(), says) {
-			t.Errorf("%s: %v", text, err)
-		}
+		t.Run(text, func(t *testing.T) {
+			_, err := client.ParsePayload([]byte(text))
+			check.Equal(t, pci.CodeOf(err), pci.RejectSchema)
+			checkErrorContains(t, err, says)
+		})
 	}
 }
 
@@ -127,9 +134,8 @@ func FuzzParsePayload(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if env.Payload.Action != p.Action || env.Verify() != nil {
-			t.Fatalf("%s became %s", text, env.Canonical())
-		}
+		check.Equal(t, env.Payload.Action, p.Action)
+		check.NoError(t, env.Verify())
 	})
 }
 
@@ -164,18 +170,32 @@ func TestComplete_FetchesMissingFieldsFromNode(t *testing.T) {
 		{`{"session":"new","tool":"Bash"}`, "", headHash, ""},
 		{`{"action":"session.transition","data":{}}`, "", "", "data.session"},
 	} {
-		tips = x.tips
-		p, err := client.ParsePayload([]byte(x.payload))
-		if err != nil {
-			t.Fatal(err)
-		}
+		t.Run(x.payload, func(t *testing.T) {
+			tips = x.tips
+			p, err := client.ParsePayload([]byte(x.payload))
+			if err != nil {
+				t.Fatal(err)
+			}
 
-		env, err := c.Complete(t.Context(), p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})})
-		switch {
-		case x.says != "" && (err == nil || !strings.Contains(err.Error(), x.says)):
-			t.Errorf("%s: %v, want %q", x.payload, err, x.says)
-		case x.says == "" && (err != nil || env.Payload.StateHash != x.state || env.Payload.PolicyHash != policyHash):
-			t.Errorf("%s: %v", x.payload, err)
-		}
+			env, err := c.Complete(t.Context(), p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})})
+			if x.says != "" {
+				checkErrorContains(t, err, x.says)
+				return
+			}
+			check.NoError(t, err)
+			check.Equal(t, env.Payload.StateHash, x.state)
+			check.Equal(t, env.Payload.PolicyHash, policyHash)
+		})
 	}
+}
+
+func TestComplete_SignsOperatorActionAsOperator(t *testing.T) {
+	sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}
+	signerOf := func(actionName string) string {
+		payload := &client.Payload{Action: actionName, Data: mustParse(t, "{}")}
+		return check.Must(client.Complete(payload, sender, client.Context{PolicyHash: policyHash})).Sender.AgentID
+	}
+
+	check.Equal(t, signerOf(action.SessionOpen), sender.ID())
+	check.Equal(t, signerOf(action.RegionRecover), outcome.OperatorID(sender.Key.Public()))
 }

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // streamResponse returns a stream with this text, which then hangs or ends.
@@ -98,8 +98,12 @@ func TestEvents_ResumeWithoutGapsOrDuplicates(t *testing.T) {
 		if got := strings.Join(asked, " "); got != want {
 			t.Errorf("asked for %s", got)
 		}
-		if silence := s.requests[4].at - s.requests[3].at; silence < 3*wire.HeartbeatInterval || silence > 4*wire.HeartbeatInterval {
-			t.Errorf("a silent stream was given up after %v", silence)
+		silence := s.requests[4].at - s.requests[3].at
+		if silence < 3*wire.HeartbeatInterval {
+			t.Errorf("a silent stream was closed after %v, want at least 3 heartbeats", silence)
+		}
+		if silence > 4*wire.HeartbeatInterval {
+			t.Errorf("a silent stream was closed after %v, want at most 4 heartbeats", silence)
 		}
 	})
 }
@@ -145,9 +149,8 @@ func TestEvents_EndOnPersistentErrorOrCancellation(t *testing.T) {
 					last = err
 				}
 
-				if last == nil || !strings.Contains(last.Error(), c.says) || len(s.requests) != c.requests {
-					t.Errorf("%v after %d requests", last, len(s.requests))
-				}
+				checkErrorContains(t, last, c.says)
+				check.Equal(t, len(s.requests), c.requests)
 			})
 		})
 	}
@@ -167,9 +170,8 @@ func TestEvents_EndOnPersistentErrorOrCancellation(t *testing.T) {
 			}
 		}
 
-		if events != 2 || !errors.Is(last, context.DeadlineExceeded) {
-			t.Errorf("%d events, then %v", events, last)
-		}
+		check.Equal(t, events, 2)
+		check.ErrorIs(t, last, context.DeadlineExceeded)
 	})
 }
 
@@ -219,8 +221,11 @@ func FuzzEvents(f *testing.F) {
 				}
 			}
 
-			if set != 1 || e.Index < 0 {
-				t.Fatalf("event %+v", e)
+			if set != 1 {
+				t.Fatalf("event %+v has %d payload fields, want 1", e, set)
+			}
+			if e.Index < 0 {
+				t.Fatalf("event %+v has a negative index", e)
 			}
 			if len(s.requests) > 3 {
 				return // it is the same stream again

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func receiptResponse(digest, finality string) *http.Response {
@@ -90,9 +91,9 @@ func TestAwait(t *testing.T) {
 				if r != nil {
 					got = r.Finality
 				}
-				if got != c.finality || !errors.Is(err, c.err) || err != nil && c.err == nil || len(s.requests) != c.requests {
-					t.Errorf("%+v, %v after %d requests %v", r, err, len(s.requests), s.requests)
-				}
+				check.Equal(t, got, c.finality)
+				check.ErrorIs(t, err, c.err)
+				check.Equal(t, len(s.requests), c.requests)
 				if s.requests[0].path != "/v1/proofs/ab?timeout=25s&wait=attested" {
 					t.Errorf("asked for %s", s.requests[0].path)
 				}
@@ -104,12 +105,17 @@ func TestAwait(t *testing.T) {
 func TestAwait_FailsOnInvalidRequest(t *testing.T) {
 	s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return problemResponse(400), nil }}
 	c := newClient(t, s, client.Config{})
-	if _, err := c.Await(t.Context(), "ab", "soon"); err == nil || len(s.requests) != 0 {
-		t.Errorf("an unknown finality: %v", err)
+	if _, err := c.Await(t.Context(), "ab", "soon"); err == nil {
+		t.Error("Await accepts an unknown finality")
 	}
-	if _, err := c.Await(t.Context(), "ab", outcome.FinalityAttested); err == nil || errors.Is(err, client.ErrFinalityNotReached) || len(s.requests) != 1 {
-		t.Errorf("a node that does not wait: %v", err)
+	check.Equal(t, len(s.requests), 0)
+
+	_, err := c.Await(t.Context(), "ab", outcome.FinalityAttested)
+	if err == nil {
+		t.Error("Await succeeds at a node that does not wait")
 	}
+	checkErrorIsNot(t, err, client.ErrFinalityNotReached)
+	check.Equal(t, len(s.requests), 1)
 }
 
 func TestBundle_WaitsForCertificate(t *testing.T) {
@@ -118,15 +124,21 @@ func TestBundle_WaitsForCertificate(t *testing.T) {
 		bundle := func() *http.Response { return newResponse(200, wire.MediaJSON, "{\"format\":1}\n") }
 		s := &fakeTransport{reply: longPollReply(began, 40*time.Second, func() *http.Response { return problemResponse(409) }, bundle)}
 		text, err := newClient(t, s, client.Config{}).Bundle(t.Context(), "ab", true)
-		if err != nil || string(text) != `{"format":1}` || len(s.requests) != 2 || s.requests[0].path != "/v1/proofs/ab/bundle?timeout=25s&wait=attested" {
-			t.Errorf("Bundle = %s, %v after requests %v; want the bundle after two that wait", text, err, s.requests)
+		check.NoError(t, err)
+		check.Equal(t, string(text), `{"format":1}`)
+		if got := len(s.requests); got != 2 {
+			t.Fatalf("got %d requests, want %d", got, 2)
 		}
+		check.Equal(t, s.requests[0].path, "/v1/proofs/ab/bundle?timeout=25s&wait=attested")
 
 		s.reply = func(int, *http.Request, string) (*http.Response, error) { return problemResponse(409), nil }
 		s.requests = nil
-		if _, err := newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false); !errors.Is(err, client.ErrFinalityNotReached) || len(s.requests) != 1 || s.requests[0].path != "/v1/sessions/s%2F1/bundle" {
-			t.Errorf("SessionBundle = %v after requests %v; want ErrFinalityNotReached after one with an escaped id", err, s.requests)
+		_, err = newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false)
+		check.ErrorIs(t, err, client.ErrFinalityNotReached)
+		if got := len(s.requests); got != 1 {
+			t.Fatalf("got %d requests, want %d", got, 1)
 		}
+		check.Equal(t, s.requests[0].path, "/v1/sessions/s%2F1/bundle")
 
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -149,8 +161,20 @@ func TestBundle_TimeoutWithoutWaitIsNotMissingCertificate(t *testing.T) {
 			return nil, r.Context().Err()
 		}}
 		_, err := newClient(t, hangs, client.Config{}).Bundle(ctx, "100", false)
-		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, client.ErrFinalityNotReached) {
-			t.Errorf("Bundle returned %v, want only a timeout", err)
-		}
+		check.ErrorIs(t, err, context.DeadlineExceeded)
+		checkErrorIsNot(t, err, client.ErrFinalityNotReached)
+	})
+}
+
+func TestAwait_AttestedProofHasNotReachedRoot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newJSONClient(t, func(*http.Request) any {
+			return outcome.Receipt{Version: 1, Finality: outcome.FinalityAttested}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+
+		check.NoError(t, errorOf(c.Await(ctx, "ab", outcome.FinalityCommitted)))
+		check.ErrorIs(t, errorOf(c.Await(ctx, "ab", wire.FinalityRoot)), client.ErrFinalityNotReached)
 	})
 }

@@ -48,8 +48,11 @@ func FuzzResponse(f *testing.F) {
 		}
 
 		var o wire.ProofResult
-		if json.Unmarshal([]byte(body), &o) == nil && o.Receipt == nil && o.Problem == nil {
-			t.Fatalf("an outcome of nothing: %q", body)
+		if json.Unmarshal([]byte(body), &o) != nil {
+			return
+		}
+		if o == (wire.ProofResult{}) {
+			t.Fatalf("%q decodes to neither a receipt nor a problem", body)
 		}
 	})
 }

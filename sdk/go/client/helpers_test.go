@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeTransport is a network of nodes with the responses of a test, in virtual time.
@@ -100,4 +101,35 @@ func mustParse(t *testing.T, text string) pci.Value {
 		t.Fatal(err)
 	}
 	return v
+}
+
+// checkErrorContains fails the test unless err has the given text in its message.
+func checkErrorContains(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil {
+		t.Fatalf("got no error, want one with %q", text)
+	}
+	if !strings.Contains(err.Error(), text) {
+		t.Fatalf("got %v, want an error with %q", err, text)
+	}
+}
+
+func checkErrorIsNot(t *testing.T, err, target error) {
+	t.Helper()
+	if errors.Is(err, target) {
+		t.Errorf("got %v, want it not to match %v", err, target)
+	}
+}
+
+func jsonResponse(media string, document any) *http.Response {
+	return newResponse(http.StatusOK, media, string(check.Must(json.Marshal(document))))
+}
+
+// newJSONClient returns a client of a node that responds to each request with the document that serve returns.
+func newJSONClient(t *testing.T, serve func(*http.Request) any) *client.Client {
+	t.Helper()
+	node := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+		return jsonResponse(wire.MediaJSON, serve(r)), nil
+	}}
+	return newClient(t, node, client.Config{RetriesMax: -1})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestSubmit(t *testing.T) {
@@ -42,16 +43,18 @@ func TestSubmit(t *testing.T) {
 				t.Errorf("%d attempts: a decision is not asked for again", len(s.requests))
 			}
 			if c.status == 0 {
-				if err != nil || r.Code != c.code || pci.CodeOf(r.Err()) != c.code {
-					t.Errorf("Submit = %+v, %v; want a receipt with code %v", r, err, c.code)
-				}
+				check.NoError(t, err)
+				check.Equal(t, r.Code, c.code)
+				check.Equal(t, pci.CodeOf(r.Err()), c.code)
 				return
 			}
 
 			p, ok := errors.AsType[*wire.Problem](err)
-			if !ok || p.Status != c.status || pci.CodeOf(err) != c.code {
-				t.Errorf("Submit = %v, want a problem with status %d and code %v", err, c.status, c.code)
+			if !ok {
+				t.Fatalf("Submit = %v, want a problem", err)
 			}
+			check.Equal(t, p.Status, c.status)
+			check.Equal(t, pci.CodeOf(err), c.code)
 		})
 	}
 }
@@ -96,8 +99,9 @@ func TestSubmitAll_BatchesInOrderAndRetriesUndecided(t *testing.T) {
 
 		envelopes[100] = []byte("not\nJSON")
 		outs, err := newClient(t, s, client.Config{}).SubmitAll(t.Context(), envelopes)
-		if err != nil || len(outs) != count {
-			t.Fatalf("%d outcomes, %v", len(outs), err)
+		check.NoError(t, err)
+		if got := len(outs); got != count {
+			t.Fatalf("got %d results, want %d", got, count)
 		}
 
 		for i, o := range outs {
@@ -109,8 +113,11 @@ func TestSubmitAll_BatchesInOrderAndRetriesUndecided(t *testing.T) {
 			}
 
 			line := fmt.Sprintf(`{"n":%d}`, i)
-			if o.Receipt == nil || o.Receipt.Digest != line {
-				t.Fatalf("outcome %d: %+v", i, o)
+			if o.Receipt == nil {
+				t.Fatalf("outcome %d is %+v, want a receipt", i, o)
+			}
+			if o.Receipt.Digest != line {
+				t.Fatalf("outcome %d is for %s, want %s", i, o.Receipt.Digest, line)
 			}
 
 			want := 1
@@ -141,10 +148,11 @@ func TestSubmitAll_RejectsMalformedResponses(t *testing.T) {
 		"one object":  {newResponse(200, wire.MediaJSON, "{}"), "is this the address of a bizra node?"},
 		"all refused": {problemResponse(413), "HTTP 413"},
 	} {
-		s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.response, nil }}
-		if _, err := newClient(t, s, client.Config{}).SubmitAll(t.Context(), [][]byte{[]byte("{}"), []byte("{}")}); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
-		}
+		t.Run(name, func(t *testing.T) {
+			s := &fakeTransport{reply: func(int, *http.Request, string) (*http.Response, error) { return c.response, nil }}
+			_, err := newClient(t, s, client.Config{}).SubmitAll(t.Context(), [][]byte{[]byte("{}"), []byte("{}")})
+			checkErrorContains(t, err, c.says)
+		})
 	}
 }
 
@@ -186,8 +194,12 @@ func TestClient_RejectsReceiptForOtherProof(t *testing.T) {
 		_, adopted := cl.Adopt(t.Context(), []byte("{}"), env.Canonical())
 		_, read := cl.Receipt(t.Context(), own)
 		for what, err := range map[string]error{"submit": one, "submit all": all, "adopt": adopted, "read": read} {
-			if c.fine != (err == nil) || !c.fine && !errors.Is(err, client.ErrOtherProof) {
-				t.Errorf("%s, response has %.8q, %v: %v", what, c.digest, c.code, err)
+			want := client.ErrOtherProof
+			if c.fine {
+				want = nil
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("%s with a receipt for %.8q and %v: got %v, want %v", what, c.digest, c.code, err, want)
 			}
 		}
 

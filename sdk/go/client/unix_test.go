@@ -46,9 +46,8 @@ func TestUnixSocket_BypassesProxy(t *testing.T) {
 	}
 
 	p, err := c.Policy(t.Context())
-	if err != nil || p.Region != "policy" {
-		t.Errorf("the policy has region %q (%v), want what the server wrote", p.Region, err)
-	}
+	check.NoError(t, err)
+	check.Equal(t, p.Region, "policy")
 
 	c.Close()
 	if err := server.Close(); err != nil {
@@ -57,8 +56,9 @@ func TestUnixSocket_BypassesProxy(t *testing.T) {
 
 	<-served
 	_, err = c.Policy(t.Context())
-	if err == nil || !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), ".invalid") {
-		t.Errorf("after the node has stopped the error is %v, want one that names %s and no made-up host", err, path)
+	checkErrorContains(t, err, path)
+	if strings.Contains(err.Error(), ".invalid") {
+		t.Errorf("the error is %v, want no placeholder host in it", err)
 	}
 }
 

@@ -56,8 +56,12 @@ func TestApproval_CoversOnlyDisplayedInput(t *testing.T) {
 		request := must(region.Request(ctx, sender.ID(), id, nil))
 		inInbox := string(must(request.Details()).Args)
 		inEntry := must(region.Entry(ctx, asked.Digest, "")).Call.Arguments
-		if want := `{"amount":900}`; inInbox != want || inEntry != want {
-			t.Errorf("%s: the inbox shows %s and the entry %s, want %s", mode, inInbox, inEntry, want)
+		const want = `{"amount":900}`
+		if inInbox != want {
+			t.Errorf("%s: the inbox shows %s, want %s", mode, inInbox, want)
+		}
+		if inEntry != want {
+			t.Errorf("%s: the entry shows %s, want %s", mode, inEntry, want)
 		}
 
 		must(region.Approve(ctx, client.GrantFor(request, time.Now().Add(time.Hour)), client.Operator(node.Operator)))
@@ -101,9 +105,9 @@ func TestInbox_ListsCallsWithLongInputs(t *testing.T) {
 		must(region.Submit(ctx, proof.Submission()))
 	}
 
-	if inbox, err := region.Inbox(ctx, client.InboxQuery{}); err != nil || len(inbox) != calls {
-		t.Errorf("the inbox has %d calls (%v), want %d", len(inbox), err, calls)
-	}
+	inbox, err := region.Inbox(ctx, client.InboxQuery{})
+	check.NoError(t, err)
+	check.Equal(t, len(inbox), calls)
 }
 
 // The sender signs neither effects nor amounts, so an approval must cover what the region has added.
@@ -142,8 +146,11 @@ func TestApproval_CoversWhatRegionAdds(t *testing.T) {
 		}
 		attempt()
 		held, request := attempt()
-		if held.Accepted() || !slices.Contains(request.Rules, rule) {
-			t.Fatalf("%s: got %q and the request %+v, want the call to wait for this rule", rule, held.Message, request)
+		if held.Accepted() {
+			t.Fatalf("%s: got %q, want the call to be held", rule, held.Message)
+		}
+		if !slices.Contains(request.Rules, rule) {
+			t.Fatalf("the request has the rules %v, want %s among them", request.Rules, rule)
 		}
 
 		grant := client.GrantFor(request, time.Now().Add(time.Hour))

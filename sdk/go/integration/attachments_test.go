@@ -47,8 +47,14 @@ func TestAttachments_StayOffLedgerUntilErased(t *testing.T) {
 	}
 
 	bundle, err := c.Bundle(t.Context(), receipt.Digest, true)
-	if err != nil || strings.Contains(string(bundle), input) || strings.Contains(string(bundle), about) || !strings.Contains(string(bundle), `"sha256"`) {
-		t.Errorf("the entry has the text itself: %s, %v", bundle, err)
+	check.NoError(t, err)
+	for _, text := range []string{input, about} {
+		if strings.Contains(string(bundle), text) {
+			t.Errorf("the entry contains the text %q: %s", text, bundle)
+		}
+	}
+	if !strings.Contains(string(bundle), `"sha256"`) {
+		t.Errorf("the entry contains no digest: %s", bundle)
 	}
 
 	attachmentTexts := func() (found []string) {
@@ -77,9 +83,7 @@ func TestAttachments_StayOffLedgerUntilErased(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r, err := c.Submit(t.Context(), proof.Submission()); err != nil || !r.Accepted() {
-		t.Fatalf("Submit = %+v, %v; want it accepted", r, err)
-	}
+	check.NoError(t, must(c.Submit(t.Context(), proof.Submission())).Err())
 	check.Eventually(t, check.Patience, "the region has erased the attachments", func() bool { return len(attachmentTexts()) == 0 })
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -180,16 +181,20 @@ func TestBatch_GroupsStepsIntoRequests(t *testing.T) {
 			says:     "exceeds the limit of 1048576 bytes",
 		},
 	} {
-		b, r := newBatch(t)
-		r.staleContextFirst, r.undecidedLine = c.region.staleContextFirst, c.region.undecidedLine
-		err := b.Read(t.Context(), strings.NewReader(strings.Join(c.lines, "\n")), noProgress)
-		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", name, err, c.says)
-		}
-		if !slices.Equal(r.requests, c.requests) || r.outcomes != c.outcomes {
-			t.Errorf("%s: requests of %v proofs with the outcomes %s, want %v and %s",
-				name, r.requests, r.outcomes, c.requests, c.outcomes)
-		}
+		t.Run(name, func(t *testing.T) {
+			b, r := newBatch(t)
+			r.staleContextFirst, r.undecidedLine = c.region.staleContextFirst, c.region.undecidedLine
+			err := b.Read(t.Context(), strings.NewReader(strings.Join(c.lines, "\n")), noProgress)
+			if c.says == "" {
+				check.NoError(t, err)
+			} else {
+				checkErrorContains(t, err, c.says)
+			}
+			if !slices.Equal(r.requests, c.requests) {
+				t.Errorf("the requests have %v proofs, want %v", r.requests, c.requests)
+			}
+			check.Equal(t, r.outcomes, c.outcomes)
+		})
 	}
 }
 
@@ -198,9 +203,9 @@ func TestBatch_GroupsStepsIntoRequests(t *testing.T) {
 func TestBatch_SubmitsSlowInputImmediately(t *testing.T) {
 	b, r := newBatch(t)
 	in := io.MultiReader(strings.NewReader(openLine("a")), strings.NewReader(stepLine("a", "active")))
-	if err := b.Read(t.Context(), in, noProgress); err != nil || !slices.Equal(r.requests, []int{1, 1}) || r.outcomes != "++" {
-		t.Errorf("requests of %v proofs with the outcomes %s: %v", r.requests, r.outcomes, err)
-	}
+	check.NoError(t, b.Read(t.Context(), in, noProgress))
+	check.Equal(t, r.requests, []int{1, 1})
+	check.Equal(t, r.outcomes, "++")
 }
 
 func TestBatch_KeepsResultsWithTheirCalls(t *testing.T) {
@@ -240,8 +245,11 @@ func TestBatch_KeepsResultsWithTheirCalls(t *testing.T) {
 			if slowly {
 				in = iotest.OneByteReader(in)
 			}
-			if err := b.Read(t.Context(), in, noProgress); err != nil || got != c.want {
-				t.Errorf("%s, slowly %v: recorded %s, %v; want %s", name, slowly, got, err, c.want)
+			if err := b.Read(t.Context(), in, noProgress); err != nil {
+				t.Errorf("%s, slowly %v: %v", name, slowly, err)
+			}
+			if got != c.want {
+				t.Errorf("%s, slowly %v: recorded %s, want %s", name, slowly, got, c.want)
 			}
 		}
 	}
@@ -257,7 +265,8 @@ func TestBatch_DenialsTakeLinearWork(t *testing.T) {
 
 	lines := strings.Repeat(`{"session":"a","tool":"look"}`, 4)
 	err := b.Read(t.Context(), strings.NewReader(lines), noProgress)
-	if err != nil || derived != 4 || !slices.Equal(r.requests, []int{4, 1, 1, 1}) || r.outcomes != "----" {
-		t.Errorf("%d derivations, requests of %v proofs, outcomes %s: %v", derived, r.requests, r.outcomes, err)
-	}
+	check.NoError(t, err)
+	check.Equal(t, derived, 4)
+	check.Equal(t, r.requests, []int{4, 1, 1, 1})
+	check.Equal(t, r.outcomes, "----")
 }

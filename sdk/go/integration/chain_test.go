@@ -129,8 +129,11 @@ func TestChain_PredictsDenials(t *testing.T) {
 	} {
 		withFaultyRegion(t, func(w *faultyRegion) {
 			w.runPlan(plan{calls: 5, harmful: c.harmful, predicted: c.predicted})
-			if err := w.checkLedger(5, c.harmful); err != nil || !slices.Equal(w.requests, c.requests) {
-				t.Errorf("%s: requests of %v steps, want %v: %v", name, w.requests, c.requests, err)
+			if err := w.checkLedger(5, c.harmful); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+			if !slices.Equal(w.requests, c.requests) {
+				t.Errorf("%s: requests of %v steps, want %v", name, w.requests, c.requests)
 			}
 		})
 	}

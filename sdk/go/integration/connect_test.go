@@ -43,25 +43,25 @@ func TestNewClient_RecordsSessionAtConfiguredNode(t *testing.T) {
 
 	opened := must(agent.Open(ctx, ""))
 	call := must(agent.Call(ctx, opened, bashAction("make test")))
-	if got := must(agent.Receipt(ctx, call.Digest)); got.Session != opened.Session || got.State != "computing" {
-		t.Errorf("the call left session %q in state %q, want %q in computing", got.Session, got.State, opened.Session)
-	}
+	got := must(agent.Receipt(ctx, call.Digest))
+	check.Equal(t, got.Session, opened.Session)
+	check.Equal(t, got.State, "computing")
 	if bundle := must(certificate.ParseBundle(must(agent.Bundle(ctx, call)))); bundle.Entry.Index != *call.Index {
 		t.Errorf("got the bundle of entry %d, want %d", bundle.Entry.Index, *call.Index)
 	}
 
-	if _, err := agent.Step(ctx, call, "finished", ""); err == nil || !strings.Contains(err.Error(), "unknown session state") {
-		t.Errorf("a step to an unknown state returned %v", err)
-	}
-	if _, err := agent.Call(ctx, nil, bashAction("ls")); err == nil || !strings.Contains(err.Error(), "requires the receipt") {
-		t.Errorf("a call without a parent returned %v", err)
-	}
+	checkErrorContains(t, errorOf(agent.Step(ctx, call, "finished", "")), "unknown session state")
+	checkErrorContains(t, errorOf(agent.Call(ctx, nil, bashAction("ls"))), "requires the receipt")
 
 	ended := must(agent.Step(ctx, call, "terminated", "done"))
 	denied, err := agent.Call(ctx, ended, bashAction("ls"))
-	if _, isDenial := errors.AsType[*pci.Reject](err); !isDenial || denied == nil || denied.Accepted() {
-		t.Errorf("a call in a terminated session returned %+v and %v, want a receipt and its denial", denied, err)
+	if _, isDenial := errors.AsType[*pci.Reject](err); !isDenial {
+		t.Errorf("a call in a terminated session returned %v, want a denial", err)
 	}
+	if denied == nil {
+		t.Fatal("the denial has no receipt")
+	}
+	check.Equal(t, denied.Accepted(), false)
 }
 
 func TestNewClient_JoinsOncePerInvitation(t *testing.T) {
@@ -92,9 +92,7 @@ func TestLogin_PinRejectsUnknownOrEarlierDocument(t *testing.T) {
 	profile := must(connect.Join(ctx, inv, connect.JoinOptions{Key: must(mine.LoginKey())}))
 	check.NoError(t, mine.Finish(profile))
 
-	if err := mine.Pin(ctx, [32]byte{1}, "test"); err == nil || !strings.Contains(err.Error(), "no such document") {
-		t.Errorf("pinning an unknown digest returned %v", err)
-	}
+	checkErrorContains(t, mine.Pin(ctx, [32]byte{1}, "test"), "no such document")
 
 	region := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer region.Close()
@@ -103,10 +101,22 @@ func TestLogin_PinRejectsUnknownOrEarlierDocument(t *testing.T) {
 	must((&operate.Operator{Client: region, Key: node.Operator}).Propose(ctx, node.Document, next))
 	check.NoError(t, mine.Pin(ctx, next.Digest(), "test"))
 
-	if err := mine.Pin(ctx, node.Document.Digest(), "test"); err == nil || !strings.Contains(err.Error(), "already trusts version 2") {
-		t.Errorf("pinning the earlier document returned %v", err)
-	}
+	checkErrorContains(t, mine.Pin(ctx, node.Document.Digest(), "test"), "already trusts version 2")
 	if got := must(mine.Document()); got.Digest() != next.Digest() {
 		t.Errorf("version %d is pinned, want 2", got.Version)
 	}
 }
+
+// checkErrorContains fails the test unless err has the given text in its message.
+func checkErrorContains(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil {
+		t.Fatalf("got no error, want one with %q", text)
+	}
+	if !strings.Contains(err.Error(), text) {
+		t.Fatalf("got %v, want an error with %q", err, text)
+	}
+}
+
+// errorOf returns the error of a call with two results.
+func errorOf[T any](_ T, err error) error { return err }

@@ -42,9 +42,14 @@ func TestPassageFinder_CountsOnlyValidReports(t *testing.T) {
 			return check.Must(region.Entries(ctx, wire.EntryQuery{Limit: 1}, "")).Behind == nil
 		})
 		got := check.Must(search.Round(ctx))
-		if got.Reports != reports || len(got.Passages) != passages || got.Published != published {
-			t.Fatalf("after %s: %d reports, %d passages, %d published, want %d, %d and %d",
-				after, got.Reports, len(got.Passages), got.Published, reports, passages, published)
+		if got.Reports != reports {
+			t.Fatalf("after %s: %d reports, want %d", after, got.Reports, reports)
+		}
+		if len(got.Passages) != passages {
+			t.Fatalf("after %s: %d passages, want %d", after, len(got.Passages), passages)
+		}
+		if got.Published != published {
+			t.Fatalf("after %s: %d published, want %d", after, got.Published, published)
 		}
 	}
 	want("no report", 0, 0, 0)
@@ -55,9 +60,10 @@ func TestPassageFinder_CountsOnlyValidReports(t *testing.T) {
 	want("reports by four keys of one owner", 4, 0, 0)
 
 	receipt, err := region.Report(ctx, "4", copiedPassage, register("bot", "bob", false))
-	if _, denied := errors.AsType[*pci.Reject](err); !denied || len(check.Must(region.Attachments(ctx, receipt.Digest, ""))) > 0 {
-		t.Fatalf("an agent's report gave %v, want a denial that keeps no attachment", err)
+	if _, denied := errors.AsType[*pci.Reject](err); !denied {
+		t.Fatalf("an agent's report gave %v, want a denial", err)
 	}
+	check.Equal(t, len(check.Must(region.Attachments(ctx, receipt.Digest, ""))), 0)
 	want("an agent's report", 4, 0, 0)
 
 	bob := register("bob", "bob", true)

@@ -133,8 +133,15 @@ func TestRecorder_RecordsResultOfEachAction(t *testing.T) {
 		if errors.Is(c.want, context.Canceled) {
 			with = ctx
 		}
-		if receipt, err := s.Do(with, bashAction("make"), c.run); !errors.Is(err, c.want) || receipt == nil || !receipt.Accepted() {
-			t.Errorf("%s: Do = %+v, %v; want an accepted receipt and error %v", name, receipt, err, c.want)
+		receipt, err := s.Do(with, bashAction("make"), c.run)
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: Do returned %v, want %v", name, err, c.want)
+		}
+		if receipt == nil {
+			t.Fatalf("%s: Do returned no receipt", name)
+		}
+		if !receipt.Accepted() {
+			t.Errorf("%s: got the receipt %+v, want it accepted", name, receipt)
 		}
 	}
 
@@ -159,9 +166,10 @@ func TestRecorder_DoesNotRunDeniedAction(t *testing.T) {
 		return nil
 	})
 	var reject *pci.Reject
-	if !errors.As(err, &reject) || receipt.Reason != "fate-rule-denies" {
-		t.Errorf("Do = %+v, %v; want a pci.Reject for fate-rule-denies", receipt, err)
+	if !errors.As(err, &reject) {
+		t.Fatalf("Do returned %v, want a pci.Reject", err)
 	}
+	check.Equal(t, receipt.Reason, "fate-rule-denies")
 	if _, err := s.Do(t.Context(), bashAction("make"), succeeds); err != nil {
 		t.Errorf("the next action: %v", err)
 	}
@@ -230,9 +238,8 @@ func TestRecorder_ReopensExpiredSession(t *testing.T) {
 	r.proxy.Store(newProxiedNode(t).proxy.Load())
 	act := client.Action{Tool: "list", Input: "docs", Description: "lists the files of a directory"}
 	receipt, err := recorder.Do(t.Context(), act, func(context.Context) error { return nil })
-	if err != nil || receipt.Session != "idle" {
-		t.Fatalf("an action in an expired session got %+v, %v; want it recorded under the same id", receipt, err)
-	}
+	check.NoError(t, err)
+	check.Equal(t, receipt.Session, "idle")
 }
 
 func (w *faultyRegion) openRecorder() (r *client.Recorder) {
@@ -254,13 +261,17 @@ func (w *faultyRegion) recordAndCheck(r *client.Recorder, calls int, harmful fun
 		return err
 	})
 
-	if err := w.checkLedger(calls, harmful); err != nil || len(decisions) != calls {
-		w.t.Fatalf("%d decisions about %d calls: %v", len(decisions), calls, err)
+	check.NoError(w.t, w.checkLedger(calls, harmful))
+	if len(decisions) != calls {
+		w.t.Fatalf("got %d decisions, want %d", len(decisions), calls)
 	}
 
 	for n, d := range decisions {
-		if d.Receipt.Index == nil || d.Receipt.Accepted() == harmful(n) {
-			w.t.Errorf("the decision about call %d is %+v", n, d.Receipt)
+		if d.Receipt.Index == nil {
+			w.t.Errorf("call %d has no ledger entry: %+v", n, d.Receipt)
+		}
+		if got, want := d.Receipt.Accepted(), !harmful(n); got != want {
+			w.t.Errorf("call %d is accepted: %t, want %t", n, got, want)
 		}
 	}
 }
@@ -317,9 +328,11 @@ func TestRecorder_ReplacesFullSession(t *testing.T) {
 
 			w.random = nil
 			restarted := must(w.openRecorder().Do(w.t.Context(), numberedAction(20, false), succeeds))
-			if restarted.Session != "s.3" || restarted.Budget.Calls != 3 {
-				t.Errorf("seed %d: the 17th accepted call is %+v of %s, want call 3 of s.3",
-					seed, restarted.Budget, restarted.Session)
+			if restarted.Session != "s.3" {
+				t.Errorf("seed %d: the 17th accepted call is in session %s, want s.3", seed, restarted.Session)
+			}
+			if restarted.Budget.Calls != 3 {
+				t.Errorf("seed %d: the 17th accepted call is call %d of its session, want 3", seed, restarted.Budget.Calls)
 			}
 		}, onlyNano)
 	}
@@ -328,9 +341,8 @@ func TestRecorder_ReplacesFullSession(t *testing.T) {
 func TestRecorder_DefaultsToHighestTier(t *testing.T) {
 	withFaultyRegion(t, func(w *faultyRegion) {
 		receipt := must(w.openRecorder().Do(w.t.Context(), numberedAction(0, false), succeeds))
-		if receipt.Budget.Tier != budget.Mega || !slices.Equal(w.requests, []int{1}) {
-			t.Errorf("a first call got %+v with requests of %v proofs, want mega and one proof", receipt.Budget, w.requests)
-		}
+		check.Equal(w.t, receipt.Budget.Tier, budget.Mega)
+		check.Equal(w.t, w.requests, []int{1})
 	})
 }
 
@@ -376,15 +388,16 @@ func TestRecorder_DropsRateLimitedAction(t *testing.T) {
 			must(r.Do(w.t.Context(), numberedAction(n, false), run))
 		}
 
-		if receipt, err := r.Do(w.t.Context(), numberedAction(99, false), run); pci.CodeOf(err) != pci.RejectRateLimited || receipt == nil {
-			t.Errorf("beyond the quota: %+v, %v", receipt, err)
+		receipt, err := r.Do(w.t.Context(), numberedAction(99, false), run)
+		check.Equal(w.t, pci.CodeOf(err), pci.RejectRateLimited)
+		if receipt == nil {
+			t.Error("the call beyond the quota has no receipt")
 		}
 
 		<-time.After(time.Minute)
 		must(r.Do(w.t.Context(), numberedAction(15, false), run))
-		if err := w.checkLedger(16, never); err != nil || runs != 16 {
-			t.Errorf("%d actions ran: %v", runs, err)
-		}
+		check.NoError(w.t, w.checkLedger(16, never))
+		check.Equal(w.t, runs, 16)
 	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
 }
 
@@ -395,9 +408,8 @@ func TestRecorder_AddRejectsInvalidOrExcessActions(t *testing.T) {
 		command := client.Action{Tool: "look", Input: map[string]any{"command": "rm -rf /"}}
 
 		_, asked := r.Do(w.t.Context(), command, func(context.Context) error { return errors.New("it ran") })
-		if added := r.Add(client.FinishedAction{Action: command}); !errors.Is(asked, client.ErrNoEffects) || !errors.Is(added, client.ErrNoEffects) {
-			t.Errorf("a private command without effects: Do: %v, Add: %v", asked, added)
-		}
+		check.ErrorIs(w.t, asked, client.ErrNoEffects)
+		check.ErrorIs(w.t, r.Add(client.FinishedAction{Action: command}), client.ErrNoEffects)
 		if err := r.Add(client.FinishedAction{Action: client.Action{Approval: "a"}}); err == nil {
 			t.Error("an approval was spent without asking the region")
 		}

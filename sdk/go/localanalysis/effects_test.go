@@ -12,18 +12,21 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/localanalysis"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestEffects(t *testing.T) {
 	policy := client.Policy{Constitution: json.RawMessage(`{"labels":{"production":["prod"]},"tools":{"drop_database":{"does":"reads"}}}`)}
 	known, err := policy.Context()
 	labels := known.Labels
-	if err != nil || len(labels["production"]) != 1 {
-		t.Fatalf("labels %v, %v", labels, err)
+	check.NoError(t, err)
+	if got := len(labels["production"]); got != 1 {
+		t.Fatalf("got %d labels, want %d", got, 1)
 	}
-	if none, err := new(client.Policy).Context(); err != nil || none.Labels != nil {
-		t.Errorf("without a constitution: labels %v, %v", none, err)
-	}
+
+	withoutConstitution, err := new(client.Policy).Context()
+	check.NoError(t, err)
+	check.Equal(t, withoutConstitution.Labels, nil)
 
 	const unknown = `[{"does":"run","what":"unknown","where":"unknown"}]`
 	for name, c := range map[string]struct{ payload, want string }{

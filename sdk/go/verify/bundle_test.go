@@ -28,11 +28,16 @@ func TestTrust_RejectsChildEntryAsOwn(t *testing.T) {
 	if err := errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}
-	if v, err := trust.Verify(text); !errors.Is(err, certificate.ErrInvalid) || v.Valid() || v.Entry != nil {
-		t.Errorf("Verify returned the entry %v: %v", v.Entry, err)
-	}
-	if v, err := trust.VerifyOf(text, "test/a > twin > test/a"); err != nil || v.Entry == nil {
-		t.Errorf("VerifyOf returned the path %q: %v", v.Path, err)
+
+	report, err := trust.Verify(text)
+	check.ErrorIs(t, err, certificate.ErrInvalid)
+	check.Equal(t, report.Valid(), false)
+	check.Equal(t, report.Entry, nil)
+
+	report, err = trust.VerifyOf(text, "test/a > twin > test/a")
+	check.NoError(t, err)
+	if report.Entry == nil {
+		t.Errorf("VerifyOf returned no entry for the path %q", report.Path)
 	}
 
 	for _, doc := range []*federation.Document{parent.Document, child.Document} {
@@ -48,9 +53,9 @@ func TestTrust_RejectsInvalidDocumentsAndBundles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if t2, err := verify.NewTrust(doc.Canonical(), t1.Digest()); err != nil || t2.Digest() != t1.Digest() {
-		t.Errorf("with its own digest: %v", err)
-	}
+	t2, err := verify.NewTrust(doc.Canonical(), t1.Digest())
+	check.NoError(t, err)
+	check.Equal(t, t2.Digest(), t1.Digest())
 
 	for _, c := range []struct{ text, digest string }{
 		{string(doc.Canonical()), "ab"},
@@ -64,9 +69,14 @@ func TestTrust_RejectsInvalidDocumentsAndBundles(t *testing.T) {
 	}
 
 	for _, text := range []string{"", "{}", "null", "\xff"} {
-		if v, err := t1.Verify([]byte(text)); !errors.Is(err, certificate.ErrInvalid) || v == nil || v.Valid() {
-			t.Errorf("bundle %q: %v", text, err)
-		}
+		t.Run(text, func(t *testing.T) {
+			report, err := t1.Verify([]byte(text))
+			check.ErrorIs(t, err, certificate.ErrInvalid)
+			if report == nil {
+				t.Fatal("Verify returned no report")
+			}
+			check.Equal(t, report.Valid(), false)
+		})
 	}
 }
 
@@ -78,9 +88,9 @@ func TestTrust_RejectsForgedCertificate(t *testing.T) {
 	check.Must(trust.Verify(check.Must(bundle.Marshal())))
 
 	bundle.Certificate = fsmtest.ForgeNote(bundle.Certificate)
-	if report, err := trust.Verify(check.Must(bundle.Marshal())); !errors.Is(err, certificate.ErrInvalid) || report.Entry != nil {
-		t.Errorf("Verify returns the entry %v and %v, want none and ErrInvalid", report.Entry, err)
-	}
+	report, err := trust.Verify(check.Must(bundle.Marshal()))
+	check.ErrorIs(t, err, certificate.ErrInvalid)
+	check.Equal(t, report.Entry, nil)
 }
 
 func TestCheckEvidence_RejectsForgedCheckpoint(t *testing.T) {
@@ -91,8 +101,10 @@ func TestCheckEvidence_RejectsForgedCheckpoint(t *testing.T) {
 	for want, note := range map[error][]byte{nil: second, certificate.ErrInvalid: fsmtest.ForgeNote(second)} {
 		evidence := check.Must((&checkpoint.Evidence{First: first, Second: note}).Marshal())
 		file := check.Must(json.Marshal(map[string]any{"region": "b", "evidence": evidence}))
-		if _, proves, err := verify.CheckEvidence(file, fed.Document); !errors.Is(err, want) || (proves != "") != (want == nil) {
-			t.Errorf("the evidence proves %q (%v), want the error %v", proves, err, want)
+		_, proves, err := verify.CheckEvidence(file, fed.Document)
+		check.ErrorIs(t, err, want)
+		if (proves != "") != (want == nil) {
+			t.Errorf("the evidence proves %q with the error %v, want exactly one of them", proves, err)
 		}
 	}
 }
@@ -107,8 +119,34 @@ func FuzzCheckEvidence(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if region, proves, err := verify.CheckEvidence(text, doc); proves != "" || region != "" && !errors.Is(err, certificate.ErrInvalid) {
-			t.Errorf("%s proves %q against %q, %v", text, proves, region, err)
+		region, proves, err := verify.CheckEvidence(text, doc)
+		check.Equal(t, proves, "")
+		if region != "" {
+			check.ErrorIs(t, err, certificate.ErrInvalid)
 		}
 	})
+}
+
+func TestEarlierDocument_RejectsOtherPredecessor(t *testing.T) {
+	first := fsmtest.New(1, 1)
+	second := first.Next(fsmtest.Stricter).Document
+	earlierIfServed := func(served *federation.Document) error {
+		_, err := verify.EarlierDocument(second, 1, func(int64) (*federation.Document, error) { return served, nil })
+		return err
+	}
+
+	check.NoError(t, earlierIfServed(first.Document))
+	check.ErrorIs(t, earlierIfServed(fsmtest.New(2, 1).Document), verify.ErrDocument)
+}
+
+func TestDocumentVersion_IgnoresOtherFederation(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(1, 1), "a")
+	bundle := check.Must(r.Bundle(r.Seal(), 0, "").Marshal())
+
+	_, known := verify.DocumentVersion(bundle, r.Fed.Next(fsmtest.Stricter).Document)
+	check.Equal(t, known, true)
+
+	other := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "other" })
+	_, known = verify.DocumentVersion(bundle, other.Document)
+	check.Equal(t, known, false)
 }

@@ -11,10 +11,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -265,7 +267,7 @@ func TestRequireProof(t *testing.T) {
 
 	for _, all := range []permissions{made, stored} {
 		for _, test := range all.Cases {
-			checkPermission(t, &all, &test)
+			t.Run(test.Name, func(t *testing.T) { checkPermission(t, &all, &test) })
 		}
 	}
 }
@@ -275,7 +277,7 @@ func TestRequireProof_RejectsArgumentsThatAreNoJSON(t *testing.T) {
 	for _, arguments := range []string{"", `{"order":"A-1","amount":NaN}`, `{"order":"A-1","amount":90,"amount":90}`} {
 		test := all.Cases[0]
 		test.Arguments, test.Refused = arguments, "cannot be compared"
-		checkPermission(t, &all, &test)
+		t.Run(arguments, func(t *testing.T) { checkPermission(t, &all, &test) })
 	}
 }
 
@@ -306,11 +308,18 @@ func checkPermission(t *testing.T, all *permissions, test *permission) {
 	})
 
 	isRefused := errors.Is(err, verify.ErrRefused) || errors.Is(err, certificate.ErrInvalid)
-	switch {
-	case test.Refused == "" && (err != nil || key != all.Key):
-		t.Errorf("%s: got the key %q and %v, want %s", test.Name, key, err, all.Key)
-	case test.Refused != "" && (key != "" || !isRefused || !strings.Contains(err.Error(), test.Refused)):
-		t.Errorf("%s: got the key %q and %v, want a refusal with %q", test.Name, key, err, test.Refused)
+	if test.Refused == "" {
+		check.NoError(t, err)
+		check.Equal(t, key, all.Key)
+		return
+	}
+
+	check.Equal(t, key, "")
+	if !isRefused {
+		t.Fatalf("got %v, want a refusal", err)
+	}
+	if !strings.Contains(err.Error(), test.Refused) {
+		t.Errorf("got %v, want a refusal with %q", err, test.Refused)
 	}
 }
 
@@ -338,4 +347,90 @@ func FuzzRequireProof(f *testing.F) {
 			t.Errorf("the bundle of a refund of 90 permits %s", arguments)
 		}
 	})
+}
+
+// requireRefund checks a bundle for a call of the tool refund by the agent bot.
+func (s refundRegion) requireRefund(bundle, arguments string, maxAge time.Duration) error {
+	trust := check.Must(verify.NewTrust(s.Document().Canonical(), ""))
+	want := verify.Expected{Region: "a", Agent: "bot", Tool: "refund", Arguments: []byte(arguments), MaxAge: maxAge}
+	_, err := trust.RequireProof([]byte(bundle), want)
+	return err
+}
+
+func TestRequireProof_LimitsAgeInBothDirections(t *testing.T) {
+	const maxAge = time.Minute
+	region := newRefundRegion(t, 4)
+	bundle := region.refundBundle(region.register("bot"), signedKey, nil)
+	recordedAt := time.UnixMilli(region.Now)
+
+	for name, test := range map[string]struct {
+		age  time.Duration
+		want error
+	}{
+		"from the future":     {-maxAge - time.Millisecond, verify.ErrRefused},
+		"ahead by the limit":  {-maxAge, nil},
+		"just recorded":       {0, nil},
+		"as old as the limit": {maxAge, nil},
+		"too old":             {maxAge + time.Millisecond, verify.ErrRefused},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				<-time.After(time.Until(recordedAt.Add(test.age))) // sets the virtual clock
+				check.ErrorIs(t, region.requireRefund(bundle, `{"order":"A-1","amount":90}`, maxAge), test.want)
+			})
+		})
+	}
+}
+
+func TestRequireProof_ComparesNamesStringsAndArrays(t *testing.T) {
+	region := newRefundRegion(t, 4)
+	input := map[string]any{"amount": 90, "orders": []any{"A-1"}}
+	bundle := region.refundBundle(region.register("bot"), signedKey, map[string]any{"input": input})
+	check.NoError(t, region.requireRefund(bundle, `{"amount":90,"orders":["A-1"]}`, math.MaxInt64))
+
+	for name, arguments := range map[string]string{
+		"another name":      `{"amount":90,"others":["A-1"]}`,
+		"another string":    `{"amount":90,"orders":["A-2"]}`,
+		"a further element": `{"amount":90,"orders":["A-1","A-2"]}`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			check.ErrorIs(t, region.requireRefund(bundle, arguments, math.MaxInt64), verify.ErrRefused)
+		})
+	}
+}
+
+func TestRequireProof_RejectsEntryThatIsNoCall(t *testing.T) {
+	region := newRefundRegion(t, 4)
+	_, step := region.Session("bot", "s")
+	bundle := check.Must(region.Bundle(region.Seal(), step.Index-1, "").Marshal())
+
+	err := region.requireRefund(string(bundle), "{}", math.MaxInt64)
+	check.ErrorIs(t, err, verify.ErrRefused)
+	if !strings.Contains(err.Error(), "not a tool call") {
+		t.Errorf("got %v, want a refusal because the entry only opens a session", err)
+	}
+}
+
+func TestRequireProof_RequiresArgumentsInBundle(t *testing.T) {
+	const arguments = `{"amount":90}`
+	region := newRefundRegion(t, 4)
+	input, key := attachment.Attachment{Text: arguments}, attachment.Attachment{Text: signedKey}
+	bot := region.register("bot")
+	proof := bot.Sign(action.SessionTransition, map[string]any{
+		"region": "a", "session": "s", "tool": "refund", "input": check.Must(input.Digest()).Fields(),
+		"meta": map[string]any{"key": check.Must(key.Digest()).Fields()},
+	}, bot.Document)
+	analysis := leaderanalysis.New(region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Attachment{input}, 0)
+	receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
+	bundle := region.Bundle(region.Seal(), receipt.Index, "")
+
+	bundle.Attachments = []attachment.Attachment{input, key}
+	check.NoError(t, region.requireRefund(string(check.Must(bundle.Marshal())), arguments, math.MaxInt64))
+
+	bundle.Attachments = []attachment.Attachment{key}
+	err := region.requireRefund(string(check.Must(bundle.Marshal())), arguments, math.MaxInt64)
+	check.ErrorIs(t, err, verify.ErrRefused)
+	if !strings.Contains(err.Error(), "does not include the arguments") {
+		t.Errorf("got %v, want a refusal because the arguments are missing", err)
+	}
 }

@@ -3,9 +3,12 @@ package verify
 import (
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestSummary_ExplainsMissingArguments(t *testing.T) {
@@ -20,8 +23,9 @@ func TestSummary_ExplainsMissingArguments(t *testing.T) {
 		{`{}`, certificate.Call{Tool: "refund amount=1"}, `"refund amount=1"`},
 	} {
 		data, err := pci.Parse([]byte(c.data), pci.Limits{})
-		if got := describeToolCall(data, &c.call); err != nil || got != c.want {
-			t.Errorf("%s is told as %s (%v), want %s", c.data, got, err, c.want)
+		check.NoError(t, err)
+		if got := describeToolCall(data, &c.call); got != c.want {
+			t.Errorf("%s is described as %s, want %s", c.data, got, c.want)
 		}
 	}
 }
@@ -37,4 +41,20 @@ func TestSummary_DistinguishesApprovalKinds(t *testing.T) {
 			t.Errorf("the approval %q is told as %q, want %q", kind, got, want)
 		}
 	}
+}
+
+func TestSummary_ShowsOnlyAttachmentWithSignedDigest(t *testing.T) {
+	signed, other := attachment.Attachment{Text: "signed"}, attachment.Attachment{Text: "other"}
+	field := check.Must(pci.FromGo(check.Must(signed.Digest()).Fields()))
+
+	text, _ := textOf(field, []attachment.Attachment{other, signed})
+	check.Equal(t, text, "signed")
+
+	_, withheld := textOf(field, []attachment.Attachment{other})
+	check.Equal(t, withheld, true)
+}
+
+func TestSummarize_ReturnsNilForInvalidBundle(t *testing.T) {
+	report := certificate.VerifyBundleOf([]byte("{}"), fsmtest.New(1, 1).Document, "")
+	check.Equal(t, Summarize(report), nil)
 }
