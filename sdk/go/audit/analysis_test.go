@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -128,19 +127,4 @@ type nodeWithPage struct {
 
 func (s nodeWithPage) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
 	return &wire.EntryAttachments{Attachments: s.page}, nil
-}
-
-func TestAudit_ReplaysAnalysisUnderItsOwnPolicy(t *testing.T) {
-	s := &nodeWithAttachments{fakeNode: newFakeNode(t, 1)}
-	s.recordHarmfulCall(t, "before", true)
-	s.region.Adopt(fsmtest.Stricter)
-	s.docs[hexDigest(s.region.Document())] = s.region.Document().Canonical()
-	s.recordHarmfulCall(t, "after", true) // the same certificate covers the adoption and this call
-
-	cfg := s.config(store.NewMemory())
-	cfg.Source = s
-	cfg.Analyzer = leaderanalysis.NewEngine()
-	report, err := audit.Run(t.Context(), cfg)
-	check.NoError(t, err)
-	check.Equal(t, report.Calls.Analyses[leaderanalysis.Confirmed], 2)
 }

@@ -31,8 +31,11 @@ func TestComplete_AttachmentModes(t *testing.T) {
 		t.Run("mode "+mode, func(t *testing.T) {
 			proof := sign(payload, client.Sender{Attachments: mode}, client.Context{})
 			data := string(proof.Payload.Data.AppendCanonical(nil))
-			plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
-			check.Equal(t, plain, mode == client.AttachmentsPlain)
+			for _, text := range []string{"private", "secret", `"input":{"a":1}`} {
+				if got, want := strings.Contains(data, text), mode == client.AttachmentsPlain; got != want {
+					t.Errorf("%s is in the data %s: %t, want %t", text, data, got, want)
+				}
+			}
 			check.Equal(t, len(proof.Attachments), attachments)
 			if !strings.Contains(data, `"tool":"move"`) {
 				t.Errorf("the data is %s, want the tool in it", data)

@@ -24,6 +24,8 @@ func regionWithVerdict(verdict outcome.Verdict) *fakeTransport {
 		case "/v1/proofs":
 			proof := check.Must(attachment.Envelope([]byte(strings.TrimSpace(body)), pci.Inspect))
 			receipt := outcome.Receipt{Version: 1, Digest: fmt.Sprintf("%x", proof.Digest()), Index: new(int64(1))}
+			receipt.Name = pci.Success.String()
+			receipt.Finality = outcome.FinalityCommitted
 			receipt.Verdict = verdict
 			return jsonResponse(wire.MediaNDJSON, receipt), nil
 		}

@@ -3,6 +3,7 @@ package verify_test
 import (
 	"encoding/json"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -149,4 +150,12 @@ func TestDocumentVersion_IgnoresOtherFederation(t *testing.T) {
 	other := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "other" })
 	_, known = verify.DocumentVersion(bundle, other.Document)
 	check.Equal(t, known, false)
+}
+
+func TestCheckEvidence_RejectsUnknownRegion(t *testing.T) {
+	_, _, err := verify.CheckEvidence([]byte(`{"region":"z","evidence":"AQ=="}`), fsmtest.New(2, 1).Document)
+	check.ErrorIs(t, err, certificate.ErrInvalid)
+	if !strings.Contains(err.Error(), "unknown region") {
+		t.Errorf("got %v, want an error about the region", err)
+	}
 }

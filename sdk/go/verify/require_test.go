@@ -382,16 +382,17 @@ func TestRequireProof_LimitsAgeInBothDirections(t *testing.T) {
 	}
 }
 
-func TestRequireProof_ComparesNamesStringsAndArrays(t *testing.T) {
+func TestRequireProof_ComparesArgumentsDeeply(t *testing.T) {
 	region := newRefundRegion(t, 4)
-	input := map[string]any{"amount": 90, "orders": []any{"A-1"}}
+	input := map[string]any{"amount": 90, "orders": []any{"A-1"}, "tags": []any{}}
 	bundle := region.refundBundle(region.register("bot"), signedKey, map[string]any{"input": input})
-	check.NoError(t, region.requireRefund(bundle, `{"amount":90,"orders":["A-1"]}`, math.MaxInt64))
+	check.NoError(t, region.requireRefund(bundle, `{"amount":90,"orders":["A-1"],"tags":[]}`, math.MaxInt64))
 
 	for name, arguments := range map[string]string{
-		"another name":      `{"amount":90,"others":["A-1"]}`,
-		"another string":    `{"amount":90,"orders":["A-2"]}`,
-		"a further element": `{"amount":90,"orders":["A-1","A-2"]}`,
+		"another type":      `{"amount":90,"orders":["A-1"],"tags":"all"}`,
+		"another name":      `{"amount":90,"others":["A-1"],"tags":[]}`,
+		"another string":    `{"amount":90,"orders":["A-2"],"tags":[]}`,
+		"a further element": `{"amount":90,"orders":["A-1","A-2"],"tags":[]}`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			check.ErrorIs(t, region.requireRefund(bundle, arguments, math.MaxInt64), verify.ErrRefused)
