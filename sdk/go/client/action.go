@@ -43,15 +43,15 @@ type Action struct {
 	Amounts map[string]int64 // arguments that count toward limits, in millionths; see [effect.AmountUnit]
 	Cleared []string         // [effect.Condition.ID] of each condition the agent found false; all others apply
 
-	request *attachment.Attachment // what approvers read, if the action only asks
-	result  session.Result         // of a call that has already run
-	took    time.Duration
+	request *attachment.Attachment // the text for approvers; set if the action requests approval
+	result  session.Result         // set by [Recorder.Add] for a call that has already run
+	took    time.Duration          // duration of that call
 }
 
 // Transition returns a payload that moves session id to the given state. A tool call moves it to computing; for any
 // other state, omit the fields that describe a call. The region computes the path from the session's current state.
 func (a Action) Transition(id string, to session.State) (*Payload, error) {
-	data := a.data()
+	data := a.callFields()
 	if a.Previous != session.NotReported {
 		data["previous"] = a.Previous
 	}
@@ -66,7 +66,7 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 		data["request"] = digest.Fields()
 	}
 
-	payload, err := transition(id, to, data)
+	payload, err := newTransition(id, to, data)
 	if err == nil {
 		payload.request = a.request
 		payload.seed = a.Seed
@@ -74,13 +74,14 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	return payload, err
 }
 
-// data returns the fields that describe the call itself, wherever it stands in a session.
-func (a Action) data() map[string]any {
+// callFields returns the fields of payload.data that describe the call itself, and do not depend on its position in a
+// session. It omits unset fields.
+func (a Action) callFields() map[string]any {
 	data := map[string]any{}
 	if a.Input != nil {
 		data["input"] = a.Input
 	}
-	if meta := a.meta(); len(meta) > 0 {
+	if meta := a.metaFields(); len(meta) > 0 {
 		data["meta"] = meta
 	}
 	if a.Effects != nil {
@@ -107,7 +108,8 @@ func (a Action) data() map[string]any {
 	return data
 }
 
-func (a Action) meta() map[string]any {
+// metaFields returns data.meta: the description and, if the call has already run, its result and duration.
+func (a Action) metaFields() map[string]any {
 	meta := map[string]any{}
 	if a.Description != "" {
 		meta["description"] = a.Description
@@ -121,18 +123,22 @@ func (a Action) meta() map[string]any {
 
 // OpenPayload returns a payload that opens a session without a tool call. A session's first call also opens it.
 func OpenPayload(id string) (*Payload, error) {
-	return payloadOf(action.SessionOpen, map[string]any{"session": id})
+	return newPayload(action.SessionOpen, map[string]any{"session": id})
 }
 
-func transition(id string, to session.State, data map[string]any) (*Payload, error) {
+// newTransition adds the session and the target state to data, and returns it as a session.transition payload.
+func newTransition(id string, to session.State, data map[string]any) (*Payload, error) {
 	data["session"] = id
+
+	// Computing is the default target.
 	if to != session.Computing {
 		data["to"] = to.String()
 	}
-	return payloadOf(action.SessionTransition, data)
+	return newPayload(action.SessionTransition, data)
 }
 
-func payloadOf(action string, data map[string]any) (*Payload, error) {
+// newPayload returns a payload for an action. It converts data with encoding/json.
+func newPayload(action string, data map[string]any) (*Payload, error) {
 	text, err := json.Marshal(data) // Input may have any type
 	p := &Payload{Action: action}
 	if err == nil {

@@ -85,13 +85,13 @@ func NewChain[T any]() Chain[T] { return &stepChain[T]{} }
 // stepChain implements [Chain]. It is behind an interface because Go compiles the methods of a generic type again in
 // every package that can reach it, which would be every importer of this package.
 type stepChain[T any] struct {
-	tip      wire.Tip // latest node that the region is known to have
-	ahead    wire.Tip // node that the next step builds on
-	links    []Link[T]
-	sent     bool // the region may have seen the links, so nothing is signed until all are settled
-	outdated bool
-	halved   int  // how often the batch is halved
-	surprise bool // the present batch had an unexpected result
+	tip          wire.Tip // latest node that the region is known to have
+	ahead        wire.Tip // node that the next step builds on
+	links        []Link[T]
+	sent         bool // the region may have seen the links, so nothing is signed until all are settled
+	outdated     bool
+	halvings     int  // the batch size is wire.BatchLinesMax >> halvings
+	mispredicted bool // the current batch had an unexpected result
 }
 
 // Step is a step for [Chain.Sign].
@@ -108,9 +108,9 @@ type Link[T any] struct {
 	ID         T
 	Submission []byte // the envelope and its attachments
 
-	digest, parent string // parent is "" for a session.open
-	signed         time.Time
-	denied         bool
+	digest, parent  string // parent is "" for a session.open
+	signedAt        time.Time
+	predictedDenied bool
 }
 
 // StepStatus describes the outcome of submitting an envelope.
@@ -130,8 +130,8 @@ const (
 	Invalid
 )
 
-func (f StepStatus) String() string {
-	return [...]string{"undecided", "recorded", "dead", "invalid"}[f]
+func (s StepStatus) String() string {
+	return [...]string{"undecided", "recorded", "dead", "invalid"}[s]
 }
 
 // Settlement is the status of a step's envelope, with the region's response.
@@ -144,7 +144,9 @@ type Settlement[T any] struct {
 	wire.ProofResult
 }
 
-func (c *stepChain[T]) Reset(tip wire.Tip) { *c = stepChain[T]{tip: tip, ahead: tip, halved: c.halved} }
+func (c *stepChain[T]) Reset(tip wire.Tip) {
+	*c = stepChain[T]{tip: tip, ahead: tip, halvings: c.halvings}
+}
 
 func (c *stepChain[T]) Tip() wire.Tip { return c.tip }
 
@@ -156,7 +158,7 @@ func (c *stepChain[T]) Available() int {
 	if c.sent || c.outdated {
 		return 0
 	}
-	return max(wire.BatchLinesMax>>c.halved-len(c.links), 0)
+	return max(wire.BatchLinesMax>>c.halvings-len(c.links), 0)
 }
 
 func (c *stepChain[T]) Pending() []Link[T] { return c.links }
@@ -166,7 +168,7 @@ func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Lin
 		return Link[T]{}, errors.New("sign step: the chain is full until its pending steps are settled")
 	}
 
-	p, state, err := c.place(s)
+	p, state, err := c.attachToChain(s)
 	if err != nil {
 		return Link[T]{}, err
 	}
@@ -176,8 +178,8 @@ func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Lin
 		return Link[T]{}, err
 	}
 
-	l := linkOf(s.ID, proof.Envelope, proof.Submission())
-	l.denied = s.Denied
+	l := newLink(s.ID, proof.Envelope, proof.Submission())
+	l.predictedDenied = s.Denied
 	if !s.Denied {
 		c.ahead = wire.Tip{Head: l.digest, State: state}
 	}
@@ -186,9 +188,9 @@ func (c *stepChain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Lin
 	return l, nil
 }
 
-// place returns the payload of a step at the end of the chain, and the state of its node. That of a rollback is
-// unknown.
-func (c *stepChain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
+// attachToChain returns a copy of a step's payload that builds on the end of the chain, and the session state that the
+// step leads to. The state is "" for a rollback, because it is unknown.
+func (c *stepChain[T]) attachToChain(next Step[T]) (_ *Payload, state string, err error) {
 	payload := *next.Payload
 	switch {
 	case payload.Action == action.SessionOpen:
@@ -201,6 +203,8 @@ func (c *stepChain[T]) place(next Step[T]) (_ *Payload, state string, err error)
 
 	// [Complete] replaces an empty head by the digest of the federation document.
 	payload.StateHash = new(c.ahead.Head)
+
+	// A branch or a merge keeps its parent's state.
 	if payload.Action == action.SessionBranch || payload.Action == action.SessionMerge {
 		return &payload, c.ahead.State, nil
 	}
@@ -222,18 +226,19 @@ func (c *stepChain[T]) Restore(id T, submission []byte) error {
 		return fmt.Errorf("restore signed step: %w", err)
 	}
 
-	c.links = append(c.links, linkOf(id, env, submission))
+	c.links = append(c.links, newLink(id, env, submission))
 	c.sent = true
 	return nil
 }
 
-func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
+// newLink returns the link for a signed envelope.
+func newLink[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	digest := env.Digest()
 	l := Link[T]{
 		ID:         id,
 		Submission: submission,
 		digest:     hex.EncodeToString(digest[:]),
-		signed:     time.UnixMicro(env.TimestampMicros()),
+		signedAt:   time.UnixMicro(env.TimestampMicros()),
 	}
 	if env.Payload.Action != action.SessionOpen {
 		l.parent = env.Payload.StateHash
@@ -268,9 +273,9 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 		}
 
 		// A wrong prediction wastes the envelopes that were signed after it, so the next batch is smaller.
-		predictedAccepted := !link.denied
+		predictedAccepted := !link.predictedDenied
 		if status != Recorded || accepted != predictedAccepted {
-			c.surprise = true
+			c.mispredicted = true
 		}
 	}
 
@@ -282,9 +287,9 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 	return settlements
 }
 
-// statusInBatch corrects [stepChain.stepStatus] by what became of the link's parent, and may mark the chain as
-// outdated. neverNode has the digest of every earlier link of the batch, with true if that link can no longer become a
-// node. For follows, see [Settlement.Follows].
+// statusInBatch returns a link's status, given its own result and what happened to its parent in the same batch. It may
+// mark the chain as outdated. neverNode has the digest of every earlier link of the batch, with true if that link can
+// no longer be accepted. For follows, see [Settlement.Follows].
 func (c *stepChain[T]) statusInBatch(
 	link *Link[T], result wire.ProofResult, neverNode map[string]bool, now time.Time,
 ) (status StepStatus, follows bool) {
@@ -298,7 +303,7 @@ func (c *stepChain[T]) statusInBatch(
 		// No copy of this envelope can be accepted any more, so it is safe to sign the step again.
 		return Dead, true
 	}
-	if !namesNoTip(result) {
+	if !isParentNotTip(result) {
 		return status, false
 	}
 	if parentInBatch {
@@ -326,33 +331,39 @@ func (c *stepChain[T]) advanceTip(link *Link[T], receipt *outcome.Receipt) {
 	}
 }
 
-// halvedMax leaves room for two steps, such as a call and the closing of its session.
-const halvedMax = 8
+// halvingsMax leaves room for two steps in a batch, such as a call and the closing of its session.
+const halvingsMax = 8
 
+// endBatch prepares the next batch once all links are settled. It halves the batch size after a misprediction and
+// doubles it otherwise, and continues from the confirmed tip.
 func (c *stepChain[T]) endBatch() {
-	if c.surprise {
-		c.halved = min(c.halved+1, halvedMax)
+	if c.mispredicted {
+		c.halvings = min(c.halvings+1, halvingsMax)
 	} else {
-		c.halved = max(c.halved-1, 0)
+		c.halvings = max(c.halvings-1, 0)
 	}
 	c.ahead = c.tip
-	c.surprise = false
+	c.mispredicted = false
 }
 
-// futureMax is how long a chain waits for an envelope that a wrong clock has dated ahead. If the clock has been set
-// back by more, the envelope counts as dead: the session will have moved on before the region would accept it.
+// futureMax is how long a chain waits for an envelope whose timestamp is in the future because the clock was wrong. If
+// the clock has been set back by more, the envelope counts as dead: the session will have moved on before the region
+// would accept it.
 const futureMax = 10 * time.Minute
 
-// stepStatus returns the status of an envelope by its own result, as if its parent got an entry before the request.
-func (c *stepChain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time) StepStatus {
-	code, answered := codeOf(r)
+// stepStatus classifies an envelope by its own result, assuming that its parent was recorded before the request. It
+// marks the chain as outdated if the policy or the federation document has changed.
+func (c *stepChain[T]) stepStatus(link *Link[T], result wire.ProofResult, now time.Time) StepStatus {
+	code, decided := codeOf(result)
 	switch {
-	case !answered, r.Receipt != nil && checkDigest(r.Receipt, l.digest) != nil:
+	case !decided, result.Receipt != nil && checkDigest(result.Receipt, link.digest) != nil:
+		// There is no decision, or the receipt is for another proof and says nothing about this one.
 		return Undecided
-	case code == pci.RejectPolicyMismatch, code == pci.RejectStateMismatch && l.parent == "":
-		c.outdated = true // a new envelope cures these refusals, so their entries do not record the step
+	case code == pci.RejectPolicyMismatch, code == pci.RejectStateMismatch && link.parent == "":
+		// Re-signing fixes these denials, so their ledger entries do not count as a record of the step.
+		c.outdated = true
 		return Dead
-	case r.Receipt != nil && r.Receipt.Index != nil:
+	case result.Receipt != nil && result.Receipt.Index != nil:
 		return Recorded
 	}
 
@@ -360,7 +371,7 @@ func (c *stepChain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time)
 	case pci.RejectStateMismatch, pci.RejectTimestampStale, pci.RejectNonceReplay:
 		return Dead
 	case pci.RejectTimestampFuture:
-		if l.signed.Sub(now) > futureMax {
+		if link.signedAt.Sub(now) > futureMax {
 			return Dead
 		}
 		return Undecided
@@ -373,18 +384,18 @@ func (c *stepChain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time)
 }
 
 // codeOf returns the reject code of a receipt or a problem, or false if no gate has decided.
-func codeOf(o wire.ProofResult) (pci.Code, bool) {
+func codeOf(result wire.ProofResult) (pci.Code, bool) {
 	switch {
-	case o.Receipt != nil:
-		return o.Receipt.Code, true
-	case o.Problem != nil && o.Problem.Code != nil:
-		return *o.Problem.Code, true
+	case result.Receipt != nil:
+		return result.Receipt.Code, true
+	case result.Problem != nil && result.Problem.Code != nil:
+		return *result.Problem.Code, true
 	}
 	return 0, false
 }
 
-// namesNoTip reports whether the region refused a step without an entry, because its parent was not a tip at that
-// moment.
-func namesNoTip(o wire.ProofResult) bool {
-	return o.Receipt != nil && o.Receipt.Code == pci.RejectStateMismatch && o.Receipt.Index == nil
+// isParentNotTip reports whether the region denied a step, without a ledger entry, because its parent was not a tip at
+// that moment.
+func isParentNotTip(result wire.ProofResult) bool {
+	return result.Receipt != nil && result.Receipt.Code == pci.RejectStateMismatch && result.Receipt.Index == nil
 }

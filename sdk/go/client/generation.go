@@ -24,46 +24,49 @@ func WasRestored(err error) *wire.Restored {
 // Generation returns the ID of the generation that the client's positions belong to, or "" before the first response.
 // Save it with a position and pass it to the next client as [Config.Generation].
 func (c *Client) Generation() string {
-	c.seen.mu.Lock()
-	defer c.seen.mu.Unlock()
-	return c.seen.positions
+	c.generations.mu.Lock()
+	defer c.generations.mu.Unlock()
+	return c.generations.positions
 }
 
-// generations has the ids that a client has seen.
-type generations struct {
+// generationTracker remembers which generation the client's positions and tiles belong to.
+type generationTracker struct {
 	mu        sync.Mutex
-	positions string
-	tiles     string // of the last checkpoint
+	positions string // generation of indexes and cursors
+	tiles     string // generation of the latest checkpoint that was read
 }
 
-// name adds the generation to a request with a position.
-func (g *generations) name(r *request) {
+// addToRequest adds the generation parameter to a request for a tile or with a cursor, so that the node can detect a
+// position from before a restore.
+func (g *generationTracker) addToRequest(r *request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
 	hasCursor := r.query.Has("after") || r.query.Has("before") || r.query.Has("from")
 	switch {
-	case r.tile && g.tiles != "" && g.tiles != wire.FirstGeneration:
-		// With another URL, a cache cannot respond with a tile that the restore has lost.
+	case r.isTile && g.tiles != "" && g.tiles != wire.FirstGeneration:
+		// The parameter changes the URL, so that a cache cannot serve a tile from before the restore.
 		r.query = query(wire.GenerationParam, g.tiles)
 	case g.positions != "" && r.path != "/v1/patterns" && hasCursor:
+		// For patterns, "from" is an offset in a list, not a ledger position.
 		r.query.Set(wire.GenerationParam, g.positions)
 	}
 }
 
-// learn reads the generation of a response.
-func (g *generations) learn(r *request, a *answer) {
+// observeResponse updates the generations from a response. That of positions is taken from the first successful
+// response, and changes only when a node reports a restore.
+func (g *generationTracker) observeResponse(r *request, res *response) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	switch p := a.problem(); {
-	case r.tile:
+	switch p := res.problem(); {
+	case r.isTile:
 		// A tile may come from a cache, so its generation may be an old one.
 	case p != nil && p.Restored != nil:
 		g.positions = p.Restored.Generation
 	case r.path == "/checkpoint":
-		g.tiles = a.header.Get(wire.HeaderGeneration)
+		g.tiles = res.header.Get(wire.HeaderGeneration)
 	case p == nil:
-		g.positions = cmp.Or(g.positions, a.header.Get(wire.HeaderGeneration))
+		g.positions = cmp.Or(g.positions, res.header.Get(wire.HeaderGeneration))
 	}
 }

@@ -33,12 +33,13 @@ const lineRoundsMax = 8
 // delayed. Each call has its own result, context, and retries. See also [Config.HTTPClient].
 func (c *Client) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error) {
 	r := c.proofsRequest(wire.MediaJSON, envelope)
-	r.shared = true
-	return c.post(ctx, r, envelope)
+	r.canShare = true
+	return c.postProof(ctx, r, envelope)
 }
 
+// proofsRequest returns the request that submits body, which is one proof as JSON or several as NDJSON.
 func (c *Client) proofsRequest(media string, body []byte) request {
-	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, packed: true}
+	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, acceptsPacked: true}
 	if c.cfg.WaitAttested {
 		r.query = query("wait", outcome.FinalityAttested)
 	}
@@ -54,21 +55,21 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*outcome
 	}
 
 	r := request{method: http.MethodPost, path: "/v1/federation/adoptions", contentType: wire.MediaJSON, body: body}
-	return c.post(ctx, r, envelope)
+	return c.postProof(ctx, r, envelope)
 }
 
 // ErrOtherProof indicates that a response refers to a different proof than the one submitted. The outcome of the
 // submitted proof is unknown; resubmit it to another node.
 var ErrOtherProof = errors.New("received a response for a different proof: the node or a proxy is misbehaving")
 
-// checkOf returns an error if the receipt is for another proof than the submitted one.
-func checkOf(r *outcome.Receipt, submission []byte) error {
+// checkReceiptMatches returns [ErrOtherProof] if the receipt is not for the submitted proof.
+func checkReceiptMatches(r *outcome.Receipt, submission []byte) error {
 	digest, ok := attachment.JoinedDigest(submission)
 	if ok && r.Digest == hex.EncodeToString(digest[:]) {
 		return nil
 	}
 
-	// The submission may have another form than the canonical one.
+	// The fast path above assumes the canonical form. Parse the submission in case it has another.
 	env, err := attachment.Envelope(submission, pci.Inspect)
 	if err != nil {
 		return nil //nolint:nilerr // an invalid envelope has no digest; its receipt says that it was refused
@@ -78,6 +79,8 @@ func checkOf(r *outcome.Receipt, submission []byte) error {
 	return checkDigest(r, hex.EncodeToString(digest[:]))
 }
 
+// checkDigest returns [ErrOtherProof] unless the receipt has the given digest. A denial without a ledger entry may omit
+// the digest.
 func checkDigest(r *outcome.Receipt, digest string) error {
 	unnamedRefusal := r.Digest == "" && r.Index == nil && !r.Accepted()
 	if r.Digest == digest || unnamedRefusal {
@@ -86,21 +89,22 @@ func checkDigest(r *outcome.Receipt, digest string) error {
 	return fmt.Errorf("%w: got digest %.64q, expected %s", ErrOtherProof, r.Digest, digest)
 }
 
-// post submits an envelope, or a body that contains it, and returns the receipt.
-func (c *Client) post(ctx context.Context, req request, envelope []byte) (*outcome.Receipt, error) {
-	ans, err := c.do(ctx, req)
+// postProof sends a request whose body is or contains envelope, and returns the receipt after checking that it is for
+// that envelope.
+func (c *Client) postProof(ctx context.Context, req request, envelope []byte) (*outcome.Receipt, error) {
+	resp, err := c.do(ctx, req)
 	if err != nil {
 		return nil, fmt.Errorf("submit proof: %w", err)
 	}
 
-	r := ans.receipt() // a refusal has one too, whatever its status
+	r := resp.receipt() // a refusal has one too, whatever its status
 	if r == nil {
-		err = ans.expect(wire.MediaJSON)
+		err = resp.checkMediaType(wire.MediaJSON)
 		if err == nil {
 			err = errors.New("the response is not a receipt: is this the address of a bizra node?")
 		}
 	} else {
-		err = checkOf(r, envelope)
+		err = checkReceiptMatches(r, envelope)
 	}
 
 	if err != nil {
@@ -132,7 +136,7 @@ func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]wire.Proo
 	return outcomes, nil
 }
 
-// linesThatFit returns how many of the first envelopes go into one request. The first one does, however long it is.
+// linesThatFit returns how many of the leading envelopes fit in one request. The first one always fits.
 func linesThatFit(envelopes [][]byte) int {
 	size := 0
 	for i, envelope := range envelopes {
@@ -145,26 +149,27 @@ func linesThatFit(envelopes [][]byte) int {
 	return len(envelopes)
 }
 
-// submitLines sends one request, and repeats the lines that the node did not decide.
+// submitLines submits envelopes that fit in one request, and returns a result for each. It resends undecided ones with
+// backoff, up to lineRoundsMax times.
 func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
 	outcomes := make([]wire.ProofResult, len(envelopes))
-	open := make([]int, 0, len(envelopes))
+	pending := make([]int, 0, len(envelopes))
 	lines := make([][]byte, len(envelopes))
 	for i, e := range envelopes {
-		lines[i], outcomes[i].Problem = oneLine(e)
+		lines[i], outcomes[i].Problem = compactToLine(e)
 		if outcomes[i].Problem == nil {
-			open = append(open, i)
+			pending = append(pending, i)
 		}
 	}
 
-	for round := 0; len(open) > 0; round++ {
+	for round := 0; len(pending) > 0; round++ {
 		var err error
-		open, err = c.submitRound(ctx, lines, open, outcomes)
+		pending, err = c.submitRound(ctx, lines, pending, outcomes)
 		if err != nil {
 			return nil, err
 		}
 
-		if len(open) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
+		if len(pending) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
 			break
 		}
 		if err := periodic.Sleep(ctx, c.backoff(round)); err != nil {
@@ -175,25 +180,26 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.Pr
 	return outcomes, nil
 }
 
-// submitRound sends the lines with the indexes in open, and stores their outcomes. It returns the indexes to repeat.
+// submitRound sends the lines whose indexes are in pending, and stores their results in outcomes. It returns the
+// indexes to retry.
 func (c *Client) submitRound(
-	ctx context.Context, lines [][]byte, open []int, outcomes []wire.ProofResult,
+	ctx context.Context, lines [][]byte, pending []int, outcomes []wire.ProofResult,
 ) ([]int, error) {
-	sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
-	for k, i := range open {
+	sent := make([][]byte, len(pending)+1) // one more, so that the last line ends with a break too
+	for k, i := range pending {
 		sent[k] = lines[i]
 	}
 
-	answers, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(open))
+	results, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(pending))
 	if err != nil {
 		return nil, err
 	}
 
-	var again []int
-	for k, i := range open {
-		result := answers[k]
+	var retry []int
+	for k, i := range pending {
+		result := results[k]
 		if result.Receipt != nil {
-			if err := checkOf(result.Receipt, lines[i]); err != nil {
+			if err := checkReceiptMatches(result.Receipt, lines[i]); err != nil {
 				return nil, fmt.Errorf("response line %d: %w", k+1, err)
 			}
 		}
@@ -201,25 +207,26 @@ func (c *Client) submitRound(
 
 		// A step may have missed its parent only because an earlier line is undecided.
 		undecided := result.Problem != nil && result.Problem.Temporary()
-		missedParent := len(again) > 0 && namesNoTip(result)
+		missedParent := len(retry) > 0 && isParentNotTip(result)
 		if undecided || missedParent {
-			again = append(again, i)
+			retry = append(retry, i)
 		}
 	}
-	return again, nil
+	return retry, nil
 }
 
+// postLines posts an NDJSON body of count proofs, and decodes the response, which must have one result for each.
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.ProofResult, error) {
-	ans, err := c.do(ctx, c.proofsRequest(wire.MediaNDJSON, body))
+	resp, err := c.do(ctx, c.proofsRequest(wire.MediaNDJSON, body))
 	if err == nil {
-		err = ans.expect(wire.MediaNDJSON)
+		err = resp.checkMediaType(wire.MediaNDJSON)
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	outcomes := make([]wire.ProofResult, 0, count)
-	for line := range bytes.Lines(ans.body) {
+	for line := range bytes.Lines(resp.body) {
 		var o wire.ProofResult
 		if err := o.UnmarshalJSON(line); err != nil {
 			return nil, fmt.Errorf("response line %d: %w", len(outcomes)+1, err)
@@ -233,9 +240,9 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.
 	return outcomes, nil
 }
 
-// oneLine returns an envelope without line breaks. It refuses invalid JSON, because its line breaks could
-// shift the responses of other proofs.
-func oneLine(envelope []byte) ([]byte, *wire.Problem) {
+// compactToLine returns an envelope as one NDJSON line. If it is blank or has line breaks, it must be valid JSON,
+// because otherwise it could shift the results of other proofs.
+func compactToLine(envelope []byte) ([]byte, *wire.Problem) {
 	hasBreak := bytes.IndexByte(envelope, '\n') >= 0 || bytes.IndexByte(envelope, '\r') >= 0
 	if !hasBreak && len(bytes.TrimSpace(envelope)) > 0 {
 		return envelope, nil
@@ -247,7 +254,7 @@ func oneLine(envelope []byte) ([]byte, *wire.Problem) {
 	return b.Bytes(), nil
 }
 
-// badRequest returns the result of a proof that the client does not send.
+// badRequest returns the problem for a proof that the client rejects without sending it.
 func badRequest(detail string) *wire.Problem {
 	return &wire.Problem{
 		Type: "about:blank", Title: http.StatusText(http.StatusBadRequest), Status: http.StatusBadRequest,

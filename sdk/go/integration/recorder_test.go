@@ -23,13 +23,13 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// proxiedNode is a client of a real node, behind a proxy that can withhold the node's answers.
+// proxiedNode is a client of a real node, behind a proxy that can withhold the node's responses.
 type proxiedNode struct {
 	t                 *testing.T
 	client            *client.Client
 	signer            client.Sender
 	proxy             atomic.Pointer[httputil.ReverseProxy]
-	onDroppedResponse atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the answer to a proof
+	onDroppedResponse atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the response to a proof
 }
 
 func newProxiedNode(t *testing.T) *proxiedNode {
@@ -133,8 +133,15 @@ func TestRecorder_RecordsResultOfEachAction(t *testing.T) {
 		if errors.Is(c.want, context.Canceled) {
 			with = ctx
 		}
-		if receipt, err := s.Do(with, bashAction("make"), c.run); !errors.Is(err, c.want) || receipt == nil || !receipt.Accepted() {
-			t.Errorf("%s: Do = %+v, %v; want an accepted receipt and error %v", name, receipt, err, c.want)
+		receipt, err := s.Do(with, bashAction("make"), c.run)
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: Do returned %v, want %v", name, err, c.want)
+		}
+		if receipt == nil {
+			t.Fatalf("%s: Do returned no receipt", name)
+		}
+		if !receipt.Accepted() {
+			t.Errorf("%s: got the receipt %+v, want it accepted", name, receipt)
 		}
 	}
 
@@ -159,15 +166,16 @@ func TestRecorder_DoesNotRunDeniedAction(t *testing.T) {
 		return nil
 	})
 	var reject *pci.Reject
-	if !errors.As(err, &reject) || receipt.Reason != "fate-rule-denies" {
-		t.Errorf("Do = %+v, %v; want a pci.Reject for fate-rule-denies", receipt, err)
+	if !errors.As(err, &reject) {
+		t.Fatalf("Do returned %v, want a pci.Reject", err)
 	}
+	check.Equal(t, receipt.Reason, "fate-rule-denies")
 	if _, err := s.Do(t.Context(), bashAction("make"), succeeds); err != nil {
 		t.Errorf("the next action: %v", err)
 	}
 }
 
-// The region accepted the transition, but its answer was lost. The action did not run, and the record must say so.
+// The region accepted the transition, but its response was lost. The action did not run, and the record must say so.
 func TestRecorder_ContinuesAfterLostResponse(t *testing.T) {
 	check.E2E(t)
 
@@ -185,7 +193,7 @@ func TestRecorder_ContinuesAfterLostResponse(t *testing.T) {
 		t.Error("it ran without a decision")
 		return nil
 	}); err == nil {
-		t.Error("no answer, and no error")
+		t.Error("no response, and no error")
 	}
 
 	r.onDroppedResponse.Store(nil)
@@ -226,13 +234,12 @@ func TestRecorder_ReopensExpiredSession(t *testing.T) {
 	recorder := r.openRecorder("idle")
 	must(recorder.Do(t.Context(), bashAction("make"), succeeds))
 
-	// A region that never had the session answers as one in which it has expired.
+	// A region that never had the session responds like one in which it has expired.
 	r.proxy.Store(newProxiedNode(t).proxy.Load())
-	act := client.Action{Tool: "list", Input: "docs", Description: "lists the files of a folder"}
+	act := client.Action{Tool: "list", Input: "docs", Description: "lists the files of a directory"}
 	receipt, err := recorder.Do(t.Context(), act, func(context.Context) error { return nil })
-	if err != nil || receipt.Session != "idle" {
-		t.Fatalf("an action in an expired session got %+v, %v; want it recorded under the same id", receipt, err)
-	}
+	check.NoError(t, err)
+	check.Equal(t, receipt.Session, "idle")
 }
 
 func (w *faultyRegion) openRecorder() (r *client.Recorder) {
@@ -254,13 +261,17 @@ func (w *faultyRegion) recordAndCheck(r *client.Recorder, calls int, harmful fun
 		return err
 	})
 
-	if err := w.checkLedger(calls, harmful); err != nil || len(decisions) != calls {
-		w.t.Fatalf("%d decisions about %d calls: %v", len(decisions), calls, err)
+	check.NoError(w.t, w.checkLedger(calls, harmful))
+	if len(decisions) != calls {
+		w.t.Fatalf("got %d decisions, want %d", len(decisions), calls)
 	}
 
 	for n, d := range decisions {
-		if d.Receipt.Index == nil || d.Receipt.Accepted() == harmful(n) {
-			w.t.Errorf("the decision about call %d is %+v", n, d.Receipt)
+		if d.Receipt.Index == nil {
+			w.t.Errorf("call %d has no ledger entry: %+v", n, d.Receipt)
+		}
+		if got, want := d.Receipt.Accepted(), !harmful(n); got != want {
+			w.t.Errorf("call %d is accepted: %t, want %t", n, got, want)
 		}
 	}
 }
@@ -276,12 +287,12 @@ func TestRecorder_RecordsEachActionOnce(t *testing.T) {
 
 // TestRecorder_SurvivesFaultAtEachProof: one thing happens before each line in turn, the opening included.
 func TestRecorder_SurvivesFaultAtEachProof(t *testing.T) {
-	once := func(w *faultyRegion, request, answer bool) {
-		w.lose = func() (bool, bool) { w.lose = nil; return request, answer }
+	once := func(w *faultyRegion, request, response bool) {
+		w.lose = func() (bool, bool) { w.lose = nil; return request, response }
 	}
 	for name, fault := range map[string]func(*faultyRegion){
 		"a lost request":     func(w *faultyRegion) { once(w, true, false) },
-		"a lost answer":      func(w *faultyRegion) { once(w, false, true) },
+		"a lost response":    func(w *faultyRegion) { once(w, false, true) },
 		"a long delay":       func(*faultyRegion) { <-time.After(time.Hour) },
 		"a new constitution": func(w *faultyRegion) { w.adopt(fsmtest.Stricter) },
 		"a new document":     func(w *faultyRegion) { w.adopt(func(*federation.Document) {}) },
@@ -317,9 +328,11 @@ func TestRecorder_ReplacesFullSession(t *testing.T) {
 
 			w.random = nil
 			restarted := must(w.openRecorder().Do(w.t.Context(), numberedAction(20, false), succeeds))
-			if restarted.Session != "s.3" || restarted.Budget.Calls != 3 {
-				t.Errorf("seed %d: the 17th accepted call is %+v of %s, want call 3 of s.3",
-					seed, restarted.Budget, restarted.Session)
+			if restarted.Session != "s.3" {
+				t.Errorf("seed %d: the 17th accepted call is in session %s, want s.3", seed, restarted.Session)
+			}
+			if restarted.Budget.Calls != 3 {
+				t.Errorf("seed %d: the 17th accepted call is call %d of its session, want 3", seed, restarted.Budget.Calls)
 			}
 		}, onlyNano)
 	}
@@ -328,9 +341,8 @@ func TestRecorder_ReplacesFullSession(t *testing.T) {
 func TestRecorder_DefaultsToHighestTier(t *testing.T) {
 	withFaultyRegion(t, func(w *faultyRegion) {
 		receipt := must(w.openRecorder().Do(w.t.Context(), numberedAction(0, false), succeeds))
-		if receipt.Budget.Tier != budget.Mega || !slices.Equal(w.requests, []int{1}) {
-			t.Errorf("a first call got %+v with requests of %v proofs, want mega and one proof", receipt.Budget, w.requests)
-		}
+		check.Equal(w.t, receipt.Budget.Tier, budget.Mega)
+		check.Equal(w.t, w.requests, []int{1})
 	})
 }
 
@@ -376,15 +388,16 @@ func TestRecorder_DropsRateLimitedAction(t *testing.T) {
 			must(r.Do(w.t.Context(), numberedAction(n, false), run))
 		}
 
-		if receipt, err := r.Do(w.t.Context(), numberedAction(99, false), run); pci.CodeOf(err) != pci.RejectRateLimited || receipt == nil {
-			t.Errorf("beyond the quota: %+v, %v", receipt, err)
+		receipt, err := r.Do(w.t.Context(), numberedAction(99, false), run)
+		check.Equal(w.t, pci.CodeOf(err), pci.RejectRateLimited)
+		if receipt == nil {
+			t.Error("the call beyond the quota has no receipt")
 		}
 
 		<-time.After(time.Minute)
 		must(r.Do(w.t.Context(), numberedAction(15, false), run))
-		if err := w.checkLedger(16, never); err != nil || runs != 16 {
-			t.Errorf("%d actions ran: %v", runs, err)
-		}
+		check.NoError(w.t, w.checkLedger(16, never))
+		check.Equal(w.t, runs, 16)
 	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
 }
 
@@ -395,9 +408,8 @@ func TestRecorder_AddRejectsInvalidOrExcessActions(t *testing.T) {
 		command := client.Action{Tool: "look", Input: map[string]any{"command": "rm -rf /"}}
 
 		_, asked := r.Do(w.t.Context(), command, func(context.Context) error { return errors.New("it ran") })
-		if added := r.Add(client.FinishedAction{Action: command}); !errors.Is(asked, client.ErrNoEffects) || !errors.Is(added, client.ErrNoEffects) {
-			t.Errorf("a private command without effects: Do: %v, Add: %v", asked, added)
-		}
+		check.ErrorIs(w.t, asked, client.ErrNoEffects)
+		check.ErrorIs(w.t, r.Add(client.FinishedAction{Action: command}), client.ErrNoEffects)
 		if err := r.Add(client.FinishedAction{Action: client.Action{Approval: "a"}}); err == nil {
 			t.Error("an approval was spent without asking the region")
 		}

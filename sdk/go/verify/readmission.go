@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Readmission is a readmission that kept only entries before a bundle's. Two different entries can then have valid
-// bundles for the same index, one from before the readmission and one from after it.
+// Readmission describes the readmission of a region whose ledger was cut off before a bundle's entry. Two different
+// entries can then have valid bundles for the same index, one from before the readmission and one from after it.
 type Readmission struct {
 	Region  string `json:"region"`
 	Version int64  `json:"version"` // of the federation document that readmitted the region
@@ -56,23 +56,26 @@ func FindDrop(data []byte, doc *federation.Document) *Readmission {
 	if err != nil || len(bundle.Anchors) > 0 {
 		return nil
 	}
-	point, err := checkpoint.ParseUnverified(bundle.Certificate)
+	attested, err := checkpoint.ParseUnverified(bundle.Certificate)
 	if err != nil {
 		return nil
 	}
 
-	found := latestReadmission([]*federation.Document{doc}, point, bundle.Entry.Index)
+	found := latestReadmission([]*federation.Document{doc}, attested, bundle.Entry.Index)
 	if found == nil || !found.Dropped {
 		return nil
 	}
 	return found
 }
 
+// latestReadmission returns the latest readmission of the checkpoint's region, among documents, that did not keep the
+// entry at index. It returns nil if there is none.
 func latestReadmission(
-	documents []*federation.Document, point *checkpoint.Checkpoint, index int64,
+	documents []*federation.Document, attested *checkpoint.Checkpoint, index int64,
 ) (latest *Readmission) {
 	for _, doc := range documents {
-		region, listed := doc.Region(point.Region())
+		region, listed := doc.Region(attested.Region())
+		// Skip a document that records no readmission of the region, or one that kept the entry.
 		if !listed || region.Keeps.Entries == 0 || index < region.Keeps.Entries {
 			continue
 		}
@@ -82,7 +85,7 @@ func latestReadmission(
 				Region:  region.Name,
 				Version: region.Generation,
 				Kept:    region.Keeps.Entries,
-				Dropped: point.Document < region.Generation,
+				Dropped: attested.Document < region.Generation,
 			}
 		}
 	}

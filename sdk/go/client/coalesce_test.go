@@ -23,7 +23,7 @@ import (
 
 const roundTrip = 10 * time.Millisecond
 
-// decideByName answers one proof as its text says. The digest in a receipt is that text.
+// decideByName responds to one proof as its text says. The digest in a receipt is that text.
 func decideByName(proof string) (status int, media, body string) {
 	proof = strings.TrimSpace(proof)
 	switch proof {
@@ -35,14 +35,14 @@ func decideByName(proof string) (status int, media, body string) {
 		return 429, wire.MediaJSON, receiptJSON(proof, pci.RejectRateLimited)
 	case "garbled":
 		return 200, wire.MediaJSON, "?"
-	case "two answers":
+	case "two results":
 		return 200, wire.MediaJSON, receiptJSON("a", pci.Success) + "\n" + receiptJSON("b", pci.Success)
 	}
 
 	return 200, wire.MediaJSON, receiptJSON(proof, pci.Success)
 }
 
-// replyByName is a node that answers after roundTrip. Some proofs make it fail a whole request.
+// replyByName is a node that responds after roundTrip. Some proofs make it fail a whole request.
 func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 	err := periodic.Sleep(r.Context(), roundTrip)
 	switch {
@@ -91,8 +91,10 @@ func newConcurrentCallers(t *testing.T) *concurrentCallers {
 
 func (c *concurrentCallers) mustAccept(ctx context.Context, proof string) {
 	receipt, err := c.client.Submit(ctx, []byte(proof))
-	if err != nil || receipt.Digest != strings.TrimSpace(proof) {
-		c.t.Errorf("the good proof %.20q got %+v, %v; want its receipt", proof, receipt, err)
+	if err != nil {
+		c.t.Errorf("the good proof %.20q got %v, want its receipt", proof, err)
+	} else if receipt.Digest != strings.TrimSpace(proof) {
+		c.t.Errorf("the good proof %.20q got the receipt of %.20q", proof, receipt.Digest)
 	}
 }
 
@@ -118,7 +120,7 @@ func TestSharedRequest_BadProofAffectsNoOtherCall(t *testing.T) {
 	getsOtherDigest := string(check.Must(client.Complete(payload, sender, client.Context{})).Submission())
 
 	for _, proof := range []string{
-		"malformed", "refused attachments", "throttled", "over quota", "garbled", "two answers", "reset", "firewall",
+		"malformed", "refused attachments", "throttled", "over quota", "garbled", "two results", "reset", "firewall",
 		"unavailable", "", " ", "two\nlines", "end\n", strings.Repeat("x", wire.ProofBytesMax+1), getsOtherDigest,
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -163,9 +165,10 @@ func TestSharedRequest_CancellationAffectsNoOtherCall(t *testing.T) {
 					_, err := c.client.Submit(ctx, proof)
 					proof[0] = '\n' // the buffer is the caller's again
 
-					if took := time.Since(c.node.began); !errors.Is(err, want) || took != timeout {
-						t.Errorf("got %v after %v, want %v after %v", err, took, want, timeout)
+					if !errors.Is(err, want) {
+						t.Errorf("got %v, want %v", err, want)
 					}
+					check.Equal(t, time.Since(c.node.began), timeout)
 				})
 				synctest.Wait()
 				c.startCalls(t.Context(), "b", "c")
@@ -279,8 +282,11 @@ func TestSharedRequest_HonorsRetryAfter(t *testing.T) {
 			c.Wait()
 
 			retries := c.node.requests[2:]
-			if len(retries) != wantRetries || retries[0].at < 7*time.Second {
-				t.Errorf("after status %d came %v, want %d requests after 7s", status, retries, wantRetries)
+			if len(retries) != wantRetries {
+				t.Fatalf("after status %d came %v, want %d requests", status, retries, wantRetries)
+			}
+			if retries[0].at < 7*time.Second {
+				t.Errorf("after status %d the first retry came at %v, want at least 7s", status, retries[0].at)
 			}
 		})
 	}
