@@ -36,11 +36,11 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = req.signedArguments()
 	}
 	if req.Sent.Masked {
-		input = policy.MaskInput(req.Tool, parseOwn(input))
+		input = policy.MaskInput(req.Tool, parseOrNull(input))
 	}
 
 	data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
-	data.Input = data.AttachSalted(client.DeriveSalt(req.seed, parseOwn(input).Canonical()))
+	data.Input = data.AttachSalted(client.DeriveSalt(req.seed, parseOrNull(input).Canonical()))
 	data.Directories = data.AttachSalted(client.DeriveSalt(req.seed, req.Sent.Directories))
 }
 
@@ -50,12 +50,12 @@ func (req *Request) Bound() (fields, dir string) {
 	req.Bind(&data)
 	data.Attachments = nil
 
-	fields = attachment.BoundFields(parseOwn(homefile.Marshal(&data)))
-	return fields, parseOwn([]byte(req.Sent.Directories)).At("dir").String()
+	fields = attachment.BoundFields(parseOrNull(homefile.Marshal(&data)))
+	return fields, parseOrNull([]byte(req.Sent.Directories)).At("dir").String()
 }
 
-// parseOwn parses JSON that this program has written. Anything else gives null.
-func parseOwn(text []byte) pci.Value {
+// parseOrNull parses JSON that this program has written. Anything else gives null.
+func parseOrNull(text []byte) pci.Value {
 	value, _ := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
 	return value
 }

@@ -14,11 +14,11 @@ func FuzzBound(f *testing.F) {
 	f.Add(`{"token":"account-of-ada","amount":1e3}`, "", true)
 	f.Add("null", "not JSON", true)
 
-	f.Fuzz(func(t *testing.T, input, folders string, masked bool) {
+	f.Fuzz(func(t *testing.T, input, directories string, masked bool) {
 		request := Request{
 			Tool:  "Bash",
-			Input: parseOwn([]byte(input)),
-			Sent:  SentInput{Attached: true, Masked: masked, Directories: folders},
+			Input: parseOrNull([]byte(input)),
+			Sent:  SentInput{Attached: true, Masked: masked, Directories: directories},
 		}
 
 		first, _ := request.Bound()
@@ -32,7 +32,7 @@ func FuzzBound(f *testing.F) {
 func TestBind_MasksMemoryText(t *testing.T) {
 	request := Request{
 		Tool:  "mcp__bizra__remember",
-		Input: parseOwn([]byte(`{"text":"Ada is ill"}`)),
+		Input: parseOrNull([]byte(`{"text":"Ada is ill"}`)),
 		Sent:  SentInput{Attached: true, Masked: true},
 	}
 

@@ -36,10 +36,10 @@ const (
 )
 
 // falseAlarmScope says where a value is a false alarm: in the requests to a tier, or without a tier in tool calls.
-type falseAlarmScope struct{ agent, folder, session, tier string }
+type falseAlarmScope struct{ agent, dir, session, tier string }
 
 func scopeOf(call *policy.Call, tier string) falseAlarmScope {
-	return falseAlarmScope{agent: call.Agent, folder: call.Dir, session: call.Session, tier: tier}
+	return falseAlarmScope{agent: call.Agent, dir: call.Dir, session: call.Session, tier: tier}
 }
 
 type falseAlarmKey struct {
@@ -143,7 +143,7 @@ func (g *Gate) SettleFalseAlarms(ctx context.Context, att *record.Attempt) (advi
 	}
 
 	place := "the call " + redact.OneLine(att.Line.Command, PlaceBytesMax)
-	return g.askFalseAlarms(ctx, scope, secrets, func(string) string { return place })
+	return g.requestFalseAlarms(ctx, scope, secrets, func(string) string { return place })
 }
 
 // ClearForTier reports whether all secrets in a request to a tier of models are false alarms. If not, the advice says
@@ -152,12 +152,12 @@ func (g *Gate) ClearForTier(
 	ctx context.Context, call *policy.Call, tier string, secrets []secret.Credential, placeOf func(value string) string,
 ) (advice string, cleared bool) {
 	scope := scopeOf(call, tier)
-	advice = g.askFalseAlarms(ctx, scope, g.withoutFalseAlarms(ctx, scope, secrets), placeOf)
+	advice = g.requestFalseAlarms(ctx, scope, g.withoutFalseAlarms(ctx, scope, secrets), placeOf)
 	return advice, advice == ""
 }
 
-// askFalseAlarms asks about each value. It returns sentences about those that no person has signed.
-func (g *Gate) askFalseAlarms(
+// requestFalseAlarms asks about each value. It returns sentences about those that no person has signed.
+func (g *Gate) requestFalseAlarms(
 	ctx context.Context, scope falseAlarmScope, secrets []secret.Credential, placeOf func(string) string,
 ) string {
 	var remaining []string
@@ -168,9 +168,9 @@ func (g *Gate) askFalseAlarms(
 		}
 
 		place := placeOf(found.Value)
-		what := describeSecret(found)
-		if remark, approved := g.askFalseAlarm(ctx, g.alarmKey(scope, found), what, place); !approved {
-			remaining = append(remaining, strings.TrimSpace(fmt.Sprintf("The %s is in %s. %s", what, place, remark)))
+		description := describeSecret(found)
+		if remark, approved := g.requestFalseAlarm(ctx, g.alarmKey(scope, found), description, place); !approved {
+			remaining = append(remaining, strings.TrimSpace(fmt.Sprintf("The %s is in %s. %s", description, place, remark)))
 		}
 	}
 	return strings.Join(remaining, " ")
@@ -186,27 +186,27 @@ func describeSecret(found secret.Credential) string {
 	return strings.ToValidUTF8(fmt.Sprintf("%s %s…%s (%d characters)", found.Kind, head, tail, size), "?")
 }
 
-// askFalseAlarm makes the call that declares a value harmless, and reports whether a person has signed it. If not, the
+// requestFalseAlarm makes the call that declares a value harmless, and reports whether a person has signed it. If not, the
 // remark may say how to go on. No standing approval covers that call, because the person must look at each value.
-func (g *Gate) askFalseAlarm(
-	ctx context.Context, key falseAlarmKey, what, place string,
+func (g *Gate) requestFalseAlarm(
+	ctx context.Context, key falseAlarmKey, description, place string,
 ) (remark string, approved bool) {
 	// The region checks a signature only if a rule asks for one.
 	claim := effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}
-	call := falseAlarmCall(key, what, place)
-	ruled := g.rules.Evaluator.EvaluateEffects(call, g.rules.FactsOf(call), claim)
-	if ruled.Verdict != effect.Ask {
+	call := newFalseAlarmCall(key, description, place)
+	ruling := g.rules.Evaluator.EvaluateEffects(call, g.rules.FactsOf(call), claim)
+	if ruling.Verdict != effect.Ask {
 		return "", false
 	}
 
-	regional, cancel := forRegion(ctx)
+	regionCtx, cancel := withRegionDeadline(ctx)
 	defer cancel()
 
-	inquiry := g.Inquiry(g.falseAlarmAttempt(call, ruled))
-	inquiry.identify()
-	inquiry.Refresh(regional)
+	inquiry := g.Inquiry(g.newFalseAlarmAttempt(call, ruling))
+	inquiry.identifyRequest()
+	inquiry.Refresh(regionCtx)
 
-	response, err := inquiry.needSignature(regional)
+	response, err := inquiry.spendApprovalOrHold(regionCtx)
 	switch {
 	case err != nil:
 	case response.Verdict == effect.Allow:
@@ -214,7 +214,7 @@ func (g *Gate) askFalseAlarm(
 	case inquiry.att.Awaits != nil || inquiry.att.Refused:
 		response, err = inquiry.storeAndDeliver(ctx, response)
 	default:
-		return inquiry.whyHopeless(), false
+		return inquiry.explainFinalDenial(), false
 	}
 
 	if err != nil {
@@ -227,9 +227,9 @@ func (g *Gate) askFalseAlarm(
 	return "", response.Verdict == effect.Allow
 }
 
-// falseAlarmCall returns the call that a person reads and signs.
-func falseAlarmCall(key falseAlarmKey, what, place string) *policy.Call {
-	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.folder, Tool: toolFalseAlarm}
+// newFalseAlarmCall returns the call that a person reads and signs.
+func newFalseAlarmCall(key falseAlarmKey, description, place string) *policy.Call {
+	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.dir, Tool: toolFalseAlarm}
 	call.Event = "tool call"
 	permission := "tool calls may write it or send it anywhere"
 	if key.tier != "" {
@@ -238,7 +238,7 @@ func falseAlarmCall(key falseAlarmKey, what, place string) *policy.Call {
 	}
 
 	arguments := map[string]any{
-		"claim":  strings.ToValidUTF8("The "+what+" is not a real secret, and "+permission+".", "?"),
+		"claim":  strings.ToValidUTF8("The "+description+" is not a real secret, and "+permission+".", "?"),
 		"found":  strings.ToValidUTF8(place, "?"),
 		"digest": key.digest,
 	}
@@ -246,15 +246,15 @@ func falseAlarmCall(key falseAlarmKey, what, place string) *policy.Call {
 	return call
 }
 
-func (g *Gate) falseAlarmAttempt(call *policy.Call, ruled *policy.Ruling) *record.Attempt {
+func (g *Gate) newFalseAlarmAttempt(call *policy.Call, ruling *policy.Ruling) *record.Attempt {
 	arguments := leaderanalysis.Arguments(call.Input)
 	began := time.Now()
-	line := record.NewLine(call, ruled, began)
+	line := record.NewLine(call, ruling, began)
 	line.Input = redact.MaskedInput(arguments)
 	line.Command = redact.Command(call.Tool, call.Dir, arguments)
 	call.ID = line.ID
 
-	att := g.recorder.NewAttempt(call, ruled, line, began)
+	att := g.recorder.NewAttempt(call, ruling, line, began)
 	att.DigestInput()
 	return att
 }
@@ -263,17 +263,17 @@ func (g *Gate) falseAlarmAttempt(call *policy.Call, ruled *policy.Ruling) *recor
 func (q *Inquiry) confirmFalseAlarm(ctx context.Context, key falseAlarmKey) error {
 	att := q.att
 	recorder := q.gate.recorder
-	q.gate.confirmed.falseAlarms.add(key, &falseAlarm{request: q.request, once: q.known.Once})
+	q.gate.confirmed.falseAlarms.add(key, &falseAlarm{request: q.request, once: q.regionRequest.Once})
 
 	if err := recorder.Store(ctx, att, effect.Allow); err != nil {
 		return err
 	}
 
 	// The end of its turn may just have recorded the call without a result. Then it gets a second line.
-	again := func() (*policy.Ruling, *store.LogLine) {
-		ruled := q.gate.rules.Evaluator.Evaluate(att.Call, q.gate.rules.FactsOf(att.Call))
-		return ruled, record.NewToolLine(att.Call, ruled, time.Now())
+	reevaluate := func() (*policy.Ruling, *store.LogLine) {
+		ruling := q.gate.rules.Evaluator.Evaluate(att.Call, q.gate.rules.FactsOf(att.Call))
+		return ruling, record.NewToolLine(att.Call, ruling, time.Now())
 	}
-	_, err := recorder.Finish(ctx, att.Call, record.Result{}, again)
+	_, err := recorder.Finish(ctx, att.Call, record.Result{}, reevaluate)
 	return err
 }

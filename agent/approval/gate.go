@@ -34,7 +34,7 @@ type Rules struct {
 // Confirmed has the approvals that the region has confirmed to this process. They are not in a file, because an agent
 // could write it. The zero value is empty.
 type Confirmed struct {
-	calls       approvedCalls
+	calls       runningCalls
 	falseAlarms falseAlarms
 }
 
@@ -58,15 +58,15 @@ type Inquiry struct {
 	gate *Gate
 	att  *record.Attempt
 
-	request *Request
-	note    store.RequestNote // from before the region was asked
-	known   wire.Request      // the region's record of the request, or empty
-	silence error             // why the region has not responded
-	inDoubt string            // the session of a step that was submitted, and has no receipt
+	request        *Request
+	note           store.RequestNote // from before the region was asked
+	regionRequest  wire.Request      // the region's record of the request, or empty
+	regionErr      error             // why the region has not responded
+	inDoubtSession string            // the session of a step that was submitted, and has no receipt
 
-	remark   string // for the reason of a call that waits
-	askerKey string // of the stored name under which the call waits in its session
-	canClick bool   // the integration can ask a person, and the agent is attended
+	remark     string // for the reason of a call that waits
+	sessionKey string // of the stored name under which the call waits in its session
+	canClick   bool   // the integration can ask a person, and the agent is attended
 
 	recordsSessions bool // each session that waits for the request gets a record
 }
@@ -77,11 +77,11 @@ func (g *Gate) Inquiry(att *record.Attempt) *Inquiry { return &Inquiry{gate: g, 
 // Resolve decides about a call for which a rule asks or has a limit, or that must be written ahead. It may use up an
 // approval or a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
 func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
-	ctx, cancel := forRegion(ctx)
+	ctx, cancel := withRegionDeadline(ctx)
 	defer cancel()
 
-	q.identify()
-	if q.runsApproved() || q.sharesDecision(ctx) {
+	q.identifyRequest()
+	if q.isDuplicateOfRunningCall() || q.shareFirstDecision(ctx) {
 		return Response{Verdict: effect.Allow}, nil
 	}
 
@@ -92,13 +92,13 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Conversation == ""
 
 	// A question in the agent's CLI need not wait for the region, unless the call has asked there before.
-	needsSignature := !q.clickIsEnough() && att.Ruling.MayNeedApproval()
+	needsSignature := !q.isClickEnough() && att.Ruling.MayNeedApproval()
 	if needsSignature || q.note.Record != "" {
 		q.Refresh(ctx)
 	}
 
 	if att.Ruling.Verdict == effect.Allow {
-		if response, settled := q.commit(ctx); settled {
+		if response, settled := q.submitWithoutApproval(ctx); settled {
 			return response, nil
 		}
 
@@ -107,14 +107,14 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 			q.Refresh(ctx)
 		}
 	}
-	return q.askPerson(ctx)
+	return q.requireApproval(ctx)
 }
 
 // storeReserve is the part of a call's time that a silent region must leave for storing the answer.
 const storeReserve = 2 * time.Second
 
-// forRegion returns the context for asking the region about a call.
-func forRegion(ctx context.Context) (context.Context, context.CancelFunc) {
+// withRegionDeadline returns the context for asking the region about a call.
+func withRegionDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, limited := ctx.Deadline()
 	if !limited {
 		return context.WithTimeout(ctx, record.Timeout)
@@ -122,50 +122,50 @@ func forRegion(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, deadline.Add(-storeReserve))
 }
 
-// askPerson decides about a call for which a rule asks.
-func (q *Inquiry) askPerson(ctx context.Context) (Response, error) {
+// requireApproval decides about a call for which a rule asks.
+func (q *Inquiry) requireApproval(ctx context.Context) (Response, error) {
 	// A decision about this very call comes first, so that no approval is left over and a rejection is final.
-	if isDecided := q.known.State != "" && q.known.State != outcome.RequestPending; isDecided {
-		return q.needSignature(ctx)
+	if isDecided := q.regionRequest.State != "" && q.regionRequest.State != outcome.RequestPending; isDecided {
+		return q.spendApprovalOrHold(ctx)
 	}
 
 	if q.useStanding(ctx) {
 		return Response{Verdict: effect.Allow}, nil
 	}
-	if q.clickIsEnough() {
+	if q.isClickEnough() {
 		q.att.Pending.Data.Approval = outcome.ApprovalClick // recorded only if the call runs
 		return Response{Verdict: effect.Ask, Reason: q.att.Ruling.Reason(), Advice: q.standingHint("")}, nil
 	}
 	if q.att.Call.CanAsk && !q.canClick && !q.gate.home.IsLocal() {
-		return q.wait(" It can't be approved with a click, because the agent is not registered as attended.")
+		return q.holdForApproval(" It can't be approved with a click, because the agent is not registered as attended.")
 	}
-	return q.wait("")
+	return q.holdForApproval("")
 }
 
-// clickIsEnough reports whether the question of an agent's CLI can approve a call. The call runs right after the click,
+// isClickEnough reports whether the question of an agent's CLI can approve a call. The call runs right after the click,
 // so the region could no longer check a signer or refuse it for a limit or a license.
-func (q *Inquiry) clickIsEnough() bool {
+func (q *Inquiry) isClickEnough() bool {
 	if q.att.WriteAhead || q.att.Ruling.NeedsLicense {
 		return false
 	}
 
-	ruled := q.att.Ruling
-	rules := ruled.RegionalRules()
-	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || (rule.Above.IsSet() && !asks(rule)) }
+	ruling := q.att.Ruling
+	rules := ruling.RegionalRules()
+	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || (rule.Above.IsSet() && !requiresApproval(rule)) }
 
 	// The region may name a rule that this machine does not have yet.
-	isKnown := ruled.Rule == "" ||
-		slices.ContainsFunc(rules, func(rule *effect.Rule) bool { return rule.Name == ruled.Rule })
+	isKnown := ruling.Rule == "" ||
+		slices.ContainsFunc(rules, func(rule *effect.Rule) bool { return rule.Name == ruling.Rule })
 	return q.canClick && isKnown && !slices.ContainsFunc(rules, needsRegion)
 }
 
-// denyAnyway denies a call for a reason besides its rule.
-func (q *Inquiry) denyAnyway(why string) Response {
+// denyWithReason denies a call for a reason besides its rule.
+func (q *Inquiry) denyWithReason(why string) Response {
 	q.att.MarkDenied()
 	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + why}
 }
 
-func asks(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
+func requiresApproval(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
 
-// sentence ends a message of the region with one period, whether or not it has one.
-func sentence(message string) string { return strings.TrimSuffix(message, ".") + "." }
+// withPeriod ends a message of the region with one period, whether or not it has one.
+func withPeriod(message string) string { return strings.TrimSuffix(message, ".") + "." }

@@ -31,9 +31,9 @@ type heldMemory struct {
 	Until    time.Time `json:"until,omitzero"`
 }
 
-// memoryIn returns the memory of a request, with its salted text. ok is false unless the input shows a memory and
+// parseMemory returns the memory of a request, with its salted text. ok is false unless the input shows a memory and
 // nothing else.
-func (m *Manager) memoryIn(req *Request) (held heldMemory, text attachment.Attachment, ok bool) {
+func (m *Manager) parseMemory(req *Request) (held heldMemory, text attachment.Attachment, ok bool) {
 	if req.Tool != toolMemory || json.Unmarshal(req.Text, &held) != nil {
 		return held, text, false
 	}
@@ -45,9 +45,9 @@ func (m *Manager) memoryIn(req *Request) (held heldMemory, text attachment.Attac
 	return held, text, err == nil && input == req.Input && slices.Equal(req.Effects, memory.Effects(held.Scope))
 }
 
-// memoryCall returns the call id of a waiting memory, or "".
-func (m *Manager) memoryCall(req *Request) string {
-	held, text, ok := m.memoryIn(req)
+// memoryCallID returns the call id of a waiting memory, or "".
+func (m *Manager) memoryCallID(req *Request) string {
+	held, text, ok := m.parseMemory(req)
 	if !ok {
 		return ""
 	}
@@ -59,29 +59,29 @@ func (m *Manager) memoryCall(req *Request) string {
 	return action.Call()
 }
 
-// memoryReuse is how long a repeated note gets the same id. It covers a day of waiting and a day of rejection.
-const memoryReuse = 48 * time.Hour
+// memoryIDLifetime is how long a repeated note gets the same id. It covers a day of waiting and a day of rejection.
+const memoryIDLifetime = 48 * time.Hour
 
 // firstAttempt has the parts of a waiting memory's id that would differ with each attempt.
 type firstAttempt struct{ At, Until time.Time }
 
-// memoryKey names the [firstAttempt] of a memory in the store.
-func (m *Manager) memoryKey(agentID string, held heldMemory) string {
+// firstAttemptKey names the [firstAttempt] of a memory in the store.
+func (m *Manager) firstAttemptKey(agentID string, held heldMemory) string {
 	held.Until = time.Time{} // a command computes it anew
 	return m.settings.KeyedDigest("memory", agentID+string(homefile.Marshal(held)))
 }
 
 // MemoryRequest returns the request for a note, and gives the note the request's salt and expiry. It stores nothing.
-func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Request, error) {
+func (m *Manager) MemoryRequest(agent, dir string, note *client.Note) (*Request, error) {
 	agentID := m.settings.AgentID(agent)
 	held := heldMemory{Scope: note.Scope, Text: note.Text, Replaces: note.Replaces, Sources: note.Sources}
 
 	var first firstAttempt
 	_ = m.store.View(func(tx *store.Tx) { // without the store, this is a first attempt
-		_ = json.Unmarshal([]byte(tx.Response(m.memoryKey(agentID, held)).Summary), &first)
+		_ = json.Unmarshal([]byte(tx.Response(m.firstAttemptKey(agentID, held)).Summary), &first)
 	})
 	hasExpired := !first.Until.IsZero() && time.Now().After(first.Until)
-	if time.Since(first.At) > memoryReuse || hasExpired {
+	if time.Since(first.At) > memoryIDLifetime || hasExpired {
 		first = firstAttempt{At: time.Now(), Until: note.Until.UTC().Truncate(time.Second)}
 	}
 	held.Until = first.Until
@@ -95,8 +95,8 @@ func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Reque
 	req := &Request{
 		At:      first.At.UTC().Format(time.RFC3339Nano),
 		AgentID: agentID,
-		Project: settings.ProjectOf(folder),
-		Dir:     folder,
+		Project: settings.ProjectOf(dir),
+		Dir:     dir,
 		Tool:    toolMemory,
 		Input:   input,
 		Text:    text,
@@ -104,7 +104,7 @@ func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Reque
 	}
 	m.Identify(req)
 
-	_, salted, _ := m.memoryIn(req)
+	_, salted, _ := m.parseMemory(req)
 	note.Salt = salted.Salt
 	note.Until = held.Until
 	return req, nil
@@ -112,17 +112,17 @@ func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Reque
 
 // SetMemoryPending says whether [Manager.MemoryRequest] returns this request for the same note again. That must end
 // when the note is stored, because the region takes an attachment with one salt only once.
-func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, waits bool) error {
-	held, _, _ := m.memoryIn(req)
+func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, isPending bool) error {
+	held, _, _ := m.parseMemory(req)
 
 	var first firstAttempt
-	if waits {
+	if isPending {
 		first.At, _ = time.Parse(time.RFC3339Nano, req.At) // MemoryRequest wrote it
 		first.Until = held.Until
 	}
 	return m.store.Update(ctx, func(tx *store.Tx) error {
-		key := m.memoryKey(req.AgentID, held)
-		if waits || tx.Response(key).Summary != "" {
+		key := m.firstAttemptKey(req.AgentID, held)
+		if isPending || tx.Response(key).Summary != "" {
 			tx.PutResponse(key, store.Response{Summary: string(homefile.Marshal(first))})
 		}
 		return nil
@@ -132,7 +132,7 @@ func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, waits bool
 // DropMemoryRequests deletes the waiting memories with a text.
 func (m *Manager) DropMemoryRequests(text string) (err error) {
 	for _, req := range m.PendingCalls() {
-		if held, _, ok := m.memoryIn(req); ok && held.Text == text {
+		if held, _, ok := m.parseMemory(req); ok && held.Text == text {
 			err = errors.Join(err, m.DropCopy(req))
 		}
 	}

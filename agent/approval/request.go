@@ -64,8 +64,8 @@ type Request struct {
 	Sent SentInput `json:"sent,omitzero"`
 
 	// Origins says where the call's targets come from, or is "". The id does not cover it, so a copy has a seal.
-	Origins     string `json:"origins,omitempty"`
-	OriginsSeal string `json:"origins_seal,omitempty"`
+	Origins       string `json:"origins,omitempty"`
+	OriginsDigest string `json:"origins_seal,omitempty"`
 
 	// RealProject is where the project of Folder is now, without links. A standing approval is for that.
 	RealProject string `json:"real_project,omitempty"`
@@ -148,7 +148,7 @@ func (m *Manager) Identify(req *Request) {
 	if err != nil {
 		return
 	}
-	if call := m.memoryCall(req); call != "" {
+	if call := m.memoryCallID(req); call != "" {
 		pci.DecodeHex(digest.SHA256[:], call)
 	}
 

@@ -56,32 +56,32 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, fmt.Errorf("%.60q is not a pending approval or a rule that requires approval: "+
 			"use the ID or rule name from the approval request", rule)
 	}
-	asking := policy.Rules[i]
-	if team := asking.ApproverTeam(); team != "" {
+	askRule := policy.Rules[i]
+	if team := askRule.ApproverTeam(); team != "" {
 		return nil, fmt.Errorf("rule %s requires a signature from team %s for each call: approve without --always",
-			asking.Name, team)
+			askRule.Name, team)
 	}
-	if asking.NeedsApprovalEachTime() {
+	if askRule.NeedsApprovalEachTime() {
 		return nil, fmt.Errorf("a standing approval for rule %s would cover any target that untrusted input supplies "+
 			"later: approve without --always, or ask an operator to exempt the agent with `bizra agent teams`",
-			asking.Name)
+			askRule.Name)
 	}
 	if project == "" {
 		return nil, errors.New("standing approvals apply to a project, but the call has no existing directory: " +
 			"approve it without --always")
 	}
 
-	var folder unix.Stat_t // its inode changes if another folder is moved to the path
-	if project != settings.RealProject(project) || unix.Lstat(project, &folder) != nil {
+	var stat unix.Stat_t // its inode changes if another folder is moved to the path
+	if project != settings.RealProject(project) || unix.Lstat(project, &stat) != nil {
 		return nil, errors.New("the project directory was moved or deleted")
 	}
 
-	scope := homefile.Marshal([]any{[]byte(project), folder.Ino, constitution.RuleDigest(&asking), toolVersion})
+	scope := homefile.Marshal([]any{[]byte(project), stat.Ino, constitution.RuleDigest(&askRule), toolVersion})
 	return &StandingApproval{
 		ID:          m.settings.KeyedDigest("standing", string(scope)),
-		Rule:        asking.Name,
-		Message:     asking.Message,
-		Match:       asking.Match,
+		Rule:        askRule.Name,
+		Message:     askRule.Message,
+		Match:       askRule.Match,
 		Project:     project,
 		ToolVersion: toolVersion,
 	}, nil
@@ -160,10 +160,10 @@ func (m *Manager) StandingApprovals(ctx context.Context) ([]StandingApproval, er
 }
 
 // projectOfStanding returns the project in the file of a standing approval, if the approval is really for it.
-func (m *Manager) projectOfStanding(a *wire.Approval) string {
+func (m *Manager) projectOfStanding(signed *wire.Approval) string {
 	var stored StandingApproval
-	_, _ = homefile.ReadIfWhole(m.StandingPath(a.Call, a.AgentID), &stored) // the id shows whether it is right
-	if s, err := m.NewStanding(a.Rule, stored.Project, stored.ToolVersion); err != nil || s.ID != a.Call {
+	_, _ = homefile.ReadIfWhole(m.StandingPath(signed.Call, signed.AgentID), &stored) // the id shows whether it is right
+	if s, err := m.NewStanding(signed.Rule, stored.Project, stored.ToolVersion); err != nil || s.ID != signed.Call {
 		return ""
 	}
 	return stored.Project
@@ -172,26 +172,26 @@ func (m *Manager) projectOfStanding(a *wire.Approval) string {
 // EndStanding ends a standing approval for all agents. Their keys sign, so no passphrase is needed. If the region does
 // not answer, the hook no longer uses the approval, but the region still has it.
 func (m *Manager) EndStanding(ctx context.Context, id string) (err error) {
-	unknown := fmt.Errorf("standing approval %.70q not found: run `bizra approve --always` to list them", id)
+	notFound := fmt.Errorf("standing approval %.70q not found: run `bizra approve --always` to list them", id)
 	if len(id) < StandingIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
-		return unknown
+		return notFound
 	}
 
 	for _, path := range m.settings.Glob(dirStanding, id+"*") {
 		err = errors.Join(err, durable.RemoveIfExists(path))
 	}
 
-	all, unread := m.StandingApprovals(ctx)
+	all, listErr := m.StandingApprovals(ctx)
 	all = slices.DeleteFunc(all, func(s StandingApproval) bool { return !strings.HasPrefix(s.ID, id) })
-	if len(all) == 0 && unread == nil {
-		return unknown
+	if len(all) == 0 && listErr == nil {
+		return notFound
 	}
 
 	for _, s := range all {
 		err = errors.Join(err, m.endApproval(ctx, s.AgentID, s.ID))
 	}
 
-	if err = errors.Join(unread, err); err != nil {
+	if err = errors.Join(listErr, err); err != nil {
 		return fmt.Errorf("the approval may still be active in the region, so run this command again: %w", err)
 	}
 	return nil

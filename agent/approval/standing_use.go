@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// standing describes the standing approval that the call needs.
-func (q *Inquiry) standing() (*StandingApproval, error) {
+// neededStanding describes the standing approval that the call needs.
+func (q *Inquiry) neededStanding() (*StandingApproval, error) {
 	call := q.att.Call
 	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Dir), call.ToolVersion())
 }
@@ -24,10 +24,10 @@ func (q *Inquiry) isCoveredBy(standing *StandingApproval) bool {
 // useStanding submits a call under its standing approval, if it has one, and reports whether the region accepted that.
 func (q *Inquiry) useStanding(ctx context.Context) bool {
 	// If the region knows of a second rule, it would refuse each attempt of the waiting call, with an entry.
-	if q.silence != nil || len(q.known.Rules) > 1 || q.att.Call.CheckOnly {
+	if q.regionErr != nil || len(q.regionRequest.Rules) > 1 || q.att.Call.CheckOnly {
 		return false
 	}
-	standing, err := q.standing()
+	standing, err := q.neededStanding()
 	if err != nil || !q.gate.requests.HasStanding(standing.ID, q.att.Pending.Agent) || !q.isCoveredBy(standing) {
 		return false
 	}
@@ -45,14 +45,14 @@ func (q *Inquiry) useStanding(ctx context.Context) bool {
 
 	q.att.Line.Standing = true
 	q.att.Pending.Noisy = nil // nobody has seen these targets
-	q.endWait(ctx)
+	q.endPendingRequest(ctx)
 	return true
 }
 
 // standingHint returns a sentence for a question, if a standing approval could have prevented it. waiting is the call's
 // id, if it waits.
-func (q *Inquiry) standingHint(waiting string) string {
-	standing, err := q.standing()
+func (q *Inquiry) standingHint(requestName string) string {
+	standing, err := q.neededStanding()
 	if err != nil || !q.gate.home.Protected() {
 		return ""
 	}
@@ -65,9 +65,9 @@ func (q *Inquiry) standingHint(waiting string) string {
 	case standing.ToolVersion == "":
 		return "To always allow calls like this in this project, " +
 			"the user can run `bizra approve --always " + standing.Rule + "` in the project directory."
-	case waiting != "":
+	case requestName != "":
 		return "To always allow calls like this to this tool in this project, " +
-			"the user can run `bizra approve --always " + waiting + "`."
+			"the user can run `bizra approve --always " + requestName + "`."
 	}
 	return ""
 }

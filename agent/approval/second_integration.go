@@ -14,9 +14,9 @@ import (
 // A call that two integrations see needs one approval, and counts once toward a limit. An agent may find a way to write
 // the store, so only the region can show that the first integration has used an approval or a limit.
 
-// sharesDecision reports whether the region shows that the first integration has submitted this call ahead, with all
+// shareFirstDecision reports whether the region shows that the first integration has submitted this call ahead, with all
 // that the second one needs, and that the call still runs.
-func (q *Inquiry) sharesDecision(ctx context.Context) bool {
+func (q *Inquiry) shareFirstDecision(ctx context.Context) bool {
 	gate := q.gate
 	att := q.att
 	first, err := gate.recorder.FirstIntegration(att)
@@ -25,8 +25,8 @@ func (q *Inquiry) sharesDecision(ctx context.Context) bool {
 	}
 
 	// The name of the session proves what the store says about the first integration.
-	request, isSame := gate.asFirstSawIt(first, att.Call)
-	if !isSame || !strings.HasPrefix(first.Session, gate.home.Outbox().SessionPrefix(gate.purposeOf(first, request))) {
+	request, isSame := gate.rebuildFirstRequest(first, att.Call)
+	if !isSame || !strings.HasPrefix(first.Session, gate.home.Outbox().SessionPrefix(gate.sessionPurpose(first, request))) {
 		return false
 	}
 	if !wasCheckedFor(first, att.Ruling) {
@@ -36,11 +36,11 @@ func (q *Inquiry) sharesDecision(ctx context.Context) bool {
 	approvalID := ""
 	if att.Ruling.Verdict == effect.Ask {
 		approvalID = first.Data.Approval
-		if !q.approvesBoth(approvalID, request) {
+		if !q.isCoveredBySharedApproval(approvalID, request) {
 			return false
 		}
 	}
-	if !gate.requests.IsInUse(ctx, approvalID, first.Session) {
+	if !gate.requests.IsCallRunning(ctx, approvalID, first.Session) {
 		return false
 	}
 
@@ -48,8 +48,8 @@ func (q *Inquiry) sharesDecision(ctx context.Context) bool {
 	return true
 }
 
-// asFirstSawIt returns the request that the first integration must have made, if its call is the second one's.
-func (g *Gate) asFirstSawIt(first *record.Pending, call *policy.Call) (_ *Request, isSame bool) {
+// rebuildFirstRequest returns the request that the first integration must have made, if its call is the second one's.
+func (g *Gate) rebuildFirstRequest(first *record.Pending, call *policy.Call) (_ *Request, isSame bool) {
 	request := &Request{}
 	if json.Unmarshal(first.Request, request) != nil || first.IsForAnother(call) {
 		return nil, false
@@ -78,27 +78,27 @@ func (g *Gate) asFirstSawIt(first *record.Pending, call *policy.Call) (_ *Reques
 }
 
 // wasCheckedFor reports whether a call was submitted ahead for all rules and amounts of another ruling.
-func wasCheckedFor(first *record.Pending, ruled *policy.Ruling) bool {
-	return !slices.ContainsFunc(ruled.RegionalRules(), func(rule *effect.Rule) bool {
+func wasCheckedFor(first *record.Pending, ruling *policy.Ruling) bool {
+	return !slices.ContainsFunc(ruling.RegionalRules(), func(rule *effect.Rule) bool {
 		sum := rule.Above.Sum
-		return !slices.Contains(first.Checked, rule.Name) || first.Data.Amounts[sum] != ruled.Amounts[sum]
+		return !slices.Contains(first.Checked, rule.Name) || first.Data.Amounts[sum] != ruling.Amounts[sum]
 	})
 }
 
-// approvesBoth reports whether an approval that the first integration has used for a request covers an attempt too.
-func (q *Inquiry) approvesBoth(approvalID string, request *Request) bool {
+// isCoveredBySharedApproval reports whether an approval that the first integration has used for a request covers an attempt too.
+func (q *Inquiry) isCoveredBySharedApproval(approvalID string, request *Request) bool {
 	q.gate.requests.Identify(request)
 	if approvalID != "" && approvalID == request.Call {
-		return q.isAlsoFor(request)
+		return q.isCoveredByRequest(request)
 	}
 
-	standing, err := q.standing()
+	standing, err := q.neededStanding()
 	return err == nil && approvalID == standing.ID && q.isCoveredBy(standing)
 }
 
-// isAlsoFor reports whether a call that a person approved at the first integration has all that a rule is against at
+// isCoveredByRequest reports whether a call that a person approved at the first integration has all that a rule is against at
 // the second.
-func (q *Inquiry) isAlsoFor(approved *Request) bool {
+func (q *Inquiry) isCoveredByRequest(approved *Request) bool {
 	// A proxy does not know the folder, and a hook does not know the tool's definition.
 	if q.att.Call.Event != policy.EventMCP && !q.att.Call.IgnoresDir() && approved.Dir != q.att.Call.Dir {
 		return false
@@ -108,11 +108,11 @@ func (q *Inquiry) isAlsoFor(approved *Request) bool {
 		return false
 	}
 
-	further := slices.DeleteFunc(slices.Clone(q.att.Ruling.Effects), func(e effect.Effect) bool {
+	unseenEffects := slices.DeleteFunc(slices.Clone(q.att.Ruling.Effects), func(e effect.Effect) bool {
 		return slices.Contains(approved.Effects, e)
 	})
 	return !slices.ContainsFunc(q.att.Ruling.Asking, func(rule *effect.Rule) bool {
-		unseen := effect.Call{Tool: q.att.Call.Tool, Effects: further}
+		unseen := effect.Call{Tool: q.att.Call.Tool, Effects: unseenEffects}
 		return rule.Match.NamesEffects() && effect.Decide([]effect.Rule{*rule}, unseen).Verdict != effect.Allow
 	})
 }

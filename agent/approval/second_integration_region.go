@@ -26,9 +26,9 @@ func (m *Manager) HasStanding(id, agentID string) bool {
 	return !homefile.Missing(m.StandingPath(id, agentID))
 }
 
-// IsInUse reports whether the region shows that it has just accepted the call in a session, which still runs. Unless id
+// IsCallRunning reports whether the region shows that it has just accepted the call in a session, which still runs. Unless id
 // is "", the call must have used that approval.
-func (m *Manager) IsInUse(ctx context.Context, id, sessionID string) bool {
+func (m *Manager) IsCallRunning(ctx context.Context, approvalID, sessionID string) bool {
 	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
 	defer cancel()
 	region := m.outbox.Connect()
@@ -52,7 +52,7 @@ func (m *Manager) IsInUse(ctx context.Context, id, sessionID string) bool {
 		return false
 	}
 
-	if id == "" {
+	if approvalID == "" {
 		return true
 	}
 	list, err := region.Approvals(ctx, session.Opener)
@@ -60,7 +60,7 @@ func (m *Manager) IsInUse(ctx context.Context, id, sessionID string) bool {
 		return false
 	}
 	return slices.ContainsFunc(list.Approvals, func(signed wire.Approval) bool {
-		if signed.Call != id {
+		if signed.Call != approvalID {
 			return false
 		}
 		if signed.Once {

@@ -30,7 +30,7 @@ func (m *Manager) State(ctx context.Context, req *Request) (wire.Request, error)
 	region := m.outbox.Connect()
 	defer region.Close()
 
-	key, err := m.keyOf(req.AgentID)
+	key, err := m.loadAgentKey(req.AgentID)
 	if err != nil {
 		return wire.Request{}, err
 	}
@@ -92,8 +92,8 @@ func (m *Manager) EndRequest(ctx context.Context, req *Request) error {
 	return errors.Join(m.endApproval(ctx, req.AgentID, req.Call), m.DropCopy(req))
 }
 
-// keyOf returns the key of an agent whose id may be from a file.
-func (m *Manager) keyOf(agentID string) (*pci.PrivateKey, error) {
+// loadAgentKey returns the key of an agent whose id may be from a file.
+func (m *Manager) loadAgentKey(agentID string) (*pci.PrivateKey, error) {
 	if !filepath.IsLocal(agentID) || filepath.Base(agentID) != agentID {
 		return nil, fmt.Errorf("agent %.40q not found on this machine", agentID)
 	}
@@ -102,7 +102,7 @@ func (m *Manager) keyOf(agentID string) (*pci.PrivateKey, error) {
 
 // endApproval ends an approval in the region. The agent's key signs, so no passphrase is needed.
 func (m *Manager) endApproval(ctx context.Context, agentID, call string) error {
-	key, err := m.keyOf(agentID)
+	key, err := m.loadAgentKey(agentID)
 	if err != nil {
 		return err
 	}

@@ -19,28 +19,28 @@ const (
 
 // Forecast predicts the result of [Inquiry.Resolve]. It only reads.
 func (q *Inquiry) Forecast(ctx context.Context) Forecast {
-	ctx, cancel := forRegion(ctx)
+	ctx, cancel := withRegionDeadline(ctx)
 	defer cancel()
 
-	q.identify()
-	if q.runsApproved() || q.sharesDecision(ctx) {
+	q.identifyRequest()
+	if q.isDuplicateOfRunningCall() || q.shareFirstDecision(ctx) {
 		return Ready
 	}
 
-	ruled := q.att.Ruling
+	ruling := q.att.Ruling
 	switch {
-	case len(ruled.RegionalRules()) == 0:
+	case len(ruling.RegionalRules()) == 0:
 		return Ready
-	case !ruled.MayNeedApproval():
+	case !ruling.MayNeedApproval():
 		return Undecided
 	}
 
 	q.Refresh(ctx)
-	mayBeWithinLimit := q.att.Ruling.Verdict == effect.Allow && !q.isKnownToExceed()
+	mayBeWithinLimit := q.att.Ruling.Verdict == effect.Allow && !q.isKnownOverLimit()
 	switch {
-	case q.known.State == outcome.RequestApproved:
+	case q.regionRequest.State == outcome.RequestApproved:
 		return Ready
-	case mayBeWithinLimit, q.whyHopeless() != "", q.mayHaveStanding():
+	case mayBeWithinLimit, q.explainFinalDenial() != "", q.mayHaveStanding():
 		return Undecided
 	}
 	return Pending
@@ -48,6 +48,6 @@ func (q *Inquiry) Forecast(ctx context.Context) Forecast {
 
 // mayHaveStanding reports whether this machine knows of a standing approval for the call. The region has the last word.
 func (q *Inquiry) mayHaveStanding() bool {
-	standing, err := q.standing()
+	standing, err := q.neededStanding()
 	return err == nil && q.gate.requests.HasStanding(standing.ID, q.att.Pending.Agent) && q.isCoveredBy(standing)
 }

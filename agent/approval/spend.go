@@ -40,13 +40,13 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	}
 
 	if q.att.Ruling.NeedsLicense {
-		q.gate.submitResults(ctx)
+		q.gate.flushResults(ctx)
 	}
 
-	proof, err := q.gate.home.Outbox().SubmitStep(ctx, q.gate.purposeOf(pending, q.request), pending.Agent, step.Step())
+	proof, err := q.gate.home.Outbox().SubmitStep(ctx, q.gate.sessionPurpose(pending, q.request), pending.Agent, step.Step())
 	if err != nil {
-		q.silence = err
-		q.inDoubt = proof.Session
+		q.regionErr = err
+		q.inDoubtSession = proof.Session
 		return proof
 	}
 
@@ -87,17 +87,17 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	return proof
 }
 
-// submitResults waits briefly for the outbox, because an earlier call keeps its licensed units until the region has its
+// flushResults waits briefly for the outbox, because an earlier call keeps its licensed units until the region has its
 // result. Otherwise an agent with one unit could not make two calls in a row.
-func (g *Gate) submitResults(ctx context.Context) {
+func (g *Gate) flushResults(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_, _ = g.home.Outbox().Flush(ctx) // the region reports units that are still reserved
 }
 
-// purposeOf returns the part of a session's name that says which call was submitted ahead, and under which rules.
+// sessionPurpose returns the part of a session's name that says which call was submitted ahead, and under which rules.
 // A second integration computes it anew, so a forged pending call names no session that the region has.
-func (g *Gate) purposeOf(pending *record.Pending, request *Request) string {
+func (g *Gate) sessionPurpose(pending *record.Pending, request *Request) string {
 	const digits = 24
 	data := &pending.Data
 	facts := []any{data.Meta.Event, data.Meta.Call, g.requests.Fingerprint(request), pending.Checked}
@@ -114,46 +114,46 @@ func lacksApproval(proof *store.Proof) bool {
 	return false
 }
 
-// commit lets the region decide about a call that this machine's rules allow. If settled is false, a rule asks: the
+// submitWithoutApproval lets the region decide about a call that this machine's rules allow. If settled is false, a rule asks: the
 // call is above a limit, or the region has a rule that this machine lacks.
-func (q *Inquiry) commit(ctx context.Context) (_ Response, settled bool) {
+func (q *Inquiry) submitWithoutApproval(ctx context.Context) (_ Response, settled bool) {
 	limits := q.att.Ruling.Limits()
-	if len(limits) > 0 && q.isKnownToExceed() {
+	if len(limits) > 0 && q.isKnownOverLimit() {
 		q.holdForLimit(limits)
 		return Response{}, false
 	}
 
 	var proof store.Proof
-	if q.silence == nil {
+	if q.regionErr == nil {
 		proof = q.submitAhead(ctx, "", "")
 	}
 
 	switch {
 	case q.att.Pending.InLedger():
-		q.endWait(ctx)
+		q.endPendingRequest(ctx)
 		return Response{Verdict: effect.Allow}, true
-	case q.silence != nil && q.att.WriteAhead:
+	case q.regionErr != nil && q.att.WriteAhead:
 		return q.denyUnconfirmed(), true
-	case q.silence != nil:
-		return q.withoutCount()
+	case q.regionErr != nil:
+		return q.decideLimitsOffline()
 	case lacksApproval(&proof) && proof.Ruling.Rule == fate.RepeatRuleName:
 		q.att.Overrule(effect.Ask, proof.Ruling.Rule, fmt.Sprintf("The earlier call is entry %d.", proof.Earlier))
 		return Response{}, false
 	case lacksApproval(&proof):
-		q.att.Overrule(effect.Ask, proof.Ruling.Rule, excessIn(&proof))
+		q.att.Overrule(effect.Ask, proof.Ruling.Rule, explainRejectedStep(&proof))
 		return Response{}, false
 	}
-	return q.deniedByRegion(&proof), true
+	return q.denyRejectedStep(&proof), true
 }
 
-// holdForLimit overrules a call that [Inquiry.isKnownToExceed], with the limit that its request names.
+// holdForLimit overrules a call that [Inquiry.isKnownOverLimit], with the limit that its request names.
 func (q *Inquiry) holdForLimit(limits []*effect.Rule) {
-	if repeat := q.att.Ruling.Repeat; repeat != nil && q.known.Repeats != 0 {
+	if repeat := q.att.Ruling.Repeat; repeat != nil && q.regionRequest.Repeats != 0 {
 		q.att.Overrule(effect.Ask, repeat.Name, "")
 		return
 	}
 
-	named := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return slices.Contains(q.known.Rules, rule.Name) })
+	named := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return slices.Contains(q.regionRequest.Rules, rule.Name) })
 	if rule := limits[max(named, 0)]; rule.Above.IsSet() {
 		q.att.Overrule(effect.Ask, rule.Name, "The agent has reached its limit.")
 	} else {
@@ -161,42 +161,42 @@ func (q *Inquiry) holdForLimit(limits []*effect.Rule) {
 	}
 }
 
-// isKnownToExceed reports whether a call under a limit is a matter for a person already. Otherwise it must be
+// isKnownOverLimit reports whether a call under a limit is a matter for a person already. Otherwise it must be
 // submitted, which adds an entry. So a waiting call is submitted again only when a new period has begun.
-func (q *Inquiry) isKnownToExceed() bool {
-	if q.known.State == outcome.RequestApproved || q.known.State == outcome.RequestRejected {
+func (q *Inquiry) isKnownOverLimit() bool {
+	if q.regionRequest.State == outcome.RequestApproved || q.regionRequest.State == outcome.RequestRejected {
 		return true
 	}
 
 	// A request names no rule if it was made only because the region did not answer.
-	if len(q.known.Rules) == 0 && !q.note.Queued {
+	if len(q.regionRequest.Rules) == 0 && !q.note.Queued {
 		return false
 	}
 
-	tried := max(int64(q.known.Asked), q.note.At.UnixMilli())
+	lastTryMillis := max(int64(q.regionRequest.Asked), q.note.At.UnixMilli())
 	return !slices.ContainsFunc(q.att.Ruling.Limits(), func(rule *effect.Rule) bool {
-		if !asks(rule) || !rule.Above.IsSet() {
+		if !requiresApproval(rule) || !rule.Above.IsSet() {
 			return false
 		}
-		_, end := rule.Above.Per.Bounds(tried)
+		_, end := rule.Above.Per.Bounds(lastTryMillis)
 		return time.Now().UnixMilli() >= end
 	})
 }
 
-// withoutCount is [Inquiry.commit] on a workstation whose region does not answer. The strictest rule then applies.
-func (q *Inquiry) withoutCount() (_ Response, settled bool) {
+// decideLimitsOffline is [Inquiry.submitWithoutApproval] on a workstation whose region does not answer. The strictest rule then applies.
+func (q *Inquiry) decideLimitsOffline() (_ Response, settled bool) {
 	const remark = "Only the region can determine whether the call is within this rule's limit."
 
 	limits := q.att.Ruling.Limits()
-	denying := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return !asks(rule) })
+	denying := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return !requiresApproval(rule) })
 	if denying < 0 {
 		q.att.Overrule(effect.Ask, limits[0].Name, remark)
 		return Response{}, false
 	}
 
 	q.att.Overrule(effect.Deny, limits[denying].Name, remark)
-	denial := q.denyAnyway(q.whyUndecided())
-	denial.Retryable = outbox.IsTemporary(q.silence)
+	denial := q.denyWithReason(q.explainRegionErr())
+	denial.Retryable = outbox.IsTemporary(q.regionErr)
 	return denial, true
 }
 
@@ -214,40 +214,40 @@ func (q *Inquiry) denyUnconfirmed() Response {
 		remark = "Calls with an idempotency key run only after the region has recorded them."
 	}
 
-	if q.inDoubt != "" {
-		q.att.DenyInDoubt(q.inDoubt, ruleUnconfirmed, remark)
+	if q.inDoubtSession != "" {
+		q.att.DenyInDoubt(q.inDoubtSession, ruleUnconfirmed, remark)
 	} else {
 		q.att.Overrule(effect.Deny, ruleUnconfirmed, remark)
 	}
 
 	reason := "This call did not run. " + remark
-	if q.known.State == outcome.RequestApproved {
+	if q.regionRequest.State == outcome.RequestApproved {
 		reason += " " + approvalInDoubt
 	}
-	if !outbox.IsTemporary(q.silence) {
-		cause := outbox.CauseOf(q.silence).Error()
-		return Response{Verdict: effect.Deny, Reason: reason + " Tell the user: " + sentence(cause)}
+	if !outbox.IsTemporary(q.regionErr) {
+		cause := outbox.CauseOf(q.regionErr).Error()
+		return Response{Verdict: effect.Deny, Reason: reason + " Tell the user: " + withPeriod(cause)}
 	}
-	return Response{Verdict: effect.Deny, Reason: reason + " " + q.whyUndecided(), Retryable: true}
+	return Response{Verdict: effect.Deny, Reason: reason + " " + q.explainRegionErr(), Retryable: true}
 }
 
-// deniedByRegion denies a call whose step the region has refused. The entry of that refusal is its record.
-func (q *Inquiry) deniedByRegion(proof *store.Proof) Response {
+// denyRejectedStep denies a call whose step the region has refused. The entry of that refusal is its record.
+func (q *Inquiry) denyRejectedStep(proof *store.Proof) Response {
 	rule := proof.Reason
 	if proof.Ruling.Verdict == effect.Deny {
 		rule = proof.Ruling.Rule
 	}
 
 	q.att.KeepSubmittedRuling()
-	q.att.Overrule(effect.Deny, rule, excessIn(proof))
+	q.att.Overrule(effect.Deny, rule, explainRejectedStep(proof))
 	q.att.Line.Proofs = []store.Proof{*proof}
 	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason()}
 }
 
-// excessIn says in a sentence why the region has refused a step.
-func excessIn(proof *store.Proof) string {
+// explainRejectedStep says in a sentence why the region has refused a step.
+func explainRejectedStep(proof *store.Proof) string {
 	if excess := proof.Ruling.Above; excess != nil {
 		return "The call exceeds the limit: " + excess.String() + "."
 	}
-	return "The region responded: " + sentence(proof.Message)
+	return "The region responded: " + withPeriod(proof.Message)
 }

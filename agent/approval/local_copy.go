@@ -47,10 +47,10 @@ func (m *Manager) KeepCopy(req *Request) error {
 	}
 
 	if len(m.settings.Glob(dirWaiting, "*.json")) >= PendingMax {
-		m.prune(PendingMax - 1)
+		m.pruneCopies(PendingMax - 1)
 	}
 
-	req.OriginsSeal = m.sealOrigins(req)
+	req.OriginsDigest = m.digestOrigins(req)
 	return homefile.WriteJSON(path, req, false)
 }
 
@@ -65,7 +65,7 @@ func (m *Manager) hasStaleCopy(req *Request) bool {
 	return err == nil && kept.Sent != req.Sent
 }
 
-func (m *Manager) sealOrigins(req *Request) string {
+func (m *Manager) digestOrigins(req *Request) string {
 	return m.settings.KeyedDigest("origins", req.Call+req.Origins)
 }
 
@@ -73,11 +73,11 @@ func (m *Manager) sealOrigins(req *Request) string {
 func (m *Manager) DropCopy(req *Request) error { return durable.RemoveIfExists(m.PendingPath(req.ID)) }
 
 // ForgetExpired deletes old copies, which may have secrets or the text of a memory. It ignores errors.
-func (m *Manager) ForgetExpired() { m.prune(PendingMax) }
+func (m *Manager) ForgetExpired() { m.pruneCopies(PendingMax) }
 
-// prune deletes the expired copies, and all but the newest keep.
-func (m *Manager) prune(keep int) {
-	all := m.uncheckedCopies()
+// pruneCopies deletes the expired copies, and all but the newest keep.
+func (m *Manager) pruneCopies(keep int) {
+	all := m.readUnverifiedCopies()
 	for i, req := range all {
 		if len(all)-i > keep || time.Now().After(req.ExpiresAt) {
 			_ = m.DropCopy(req) // the next one tries again
@@ -85,8 +85,8 @@ func (m *Manager) prune(keep int) {
 	}
 }
 
-// uncheckedCopies returns what the files say, oldest first.
-func (m *Manager) uncheckedCopies() (all []*Request) {
+// readUnverifiedCopies returns what the files say, oldest first.
+func (m *Manager) readUnverifiedCopies() (all []*Request) {
 	for _, path := range m.settings.Glob(dirWaiting, "*.json") {
 		req := &Request{}
 		_, _ = homefile.ReadIfWhole(path, req) // a damaged file counts as expired
@@ -110,7 +110,7 @@ func (m *Manager) PendingCall(id string) (*Request, error) {
 	if found, err := homefile.ReadIfWhole(m.PendingPath(id), req); !found || err != nil {
 		return nil, errors.Join(missing, err)
 	}
-	if err := m.check(req, id); err != nil {
+	if err := m.verifyCopy(req, id); err != nil {
 		return nil, err
 	}
 	return req, nil
@@ -118,11 +118,11 @@ func (m *Manager) PendingCall(id string) (*Request, error) {
 
 // PendingCalls returns the copies that match their ids, oldest first.
 func (m *Manager) PendingCalls() []*Request {
-	return slices.DeleteFunc(m.uncheckedCopies(), func(req *Request) bool { return m.check(req, req.ID) != nil })
+	return slices.DeleteFunc(m.readUnverifiedCopies(), func(req *Request) bool { return m.verifyCopy(req, req.ID) != nil })
 }
 
-// check completes a request from a file, and returns an error unless it is the call with an id.
-func (m *Manager) check(req *Request, id string) error {
+// verifyCopy completes a request from a file, and returns an error unless it is the call with an id.
+func (m *Manager) verifyCopy(req *Request, id string) error {
 	input, err := pci.Parse(req.Text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
 	req.Input = input
 	req.AgentID = settings.AgentIDOnMachine(req.AgentID, m.settings.Config.Name)
@@ -138,7 +138,7 @@ func (m *Manager) check(req *Request, id string) error {
 	req.RealProject = settings.RealProject(req.Dir)
 	req.Rule = rule.Name
 	req.Message = rule.Message
-	if req.OriginsSeal != m.sealOrigins(req) {
+	if req.OriginsDigest != m.digestOrigins(req) {
 		req.Origins = ""
 	}
 	return nil

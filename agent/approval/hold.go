@@ -25,8 +25,8 @@ import (
 // brings to the region's inbox. Later attempts only read the state of that request, on whichever instance they are
 // made. On a workstation, the first of them in each further session is recorded as a denial.
 
-// requestPause is how long a request is not sent again after the region has refused it. Each try adds an entry.
-const requestPause = 30 * time.Second
+// requestRetryDelay is how long a request is not sent again after the region has refused it. Each try adds an entry.
+const requestRetryDelay = 30 * time.Second
 
 // NewRequest returns what a person would have to approve. It has no agent and no id yet.
 func (m *Manager) NewRequest(att *record.Attempt) *Request {
@@ -64,22 +64,22 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 	return request
 }
 
-// identify gives the inquiry its request. It does not ask the region.
-func (q *Inquiry) identify() {
-	current := q.gate.home
+// identifyRequest gives the inquiry its request. It does not ask the region.
+func (q *Inquiry) identifyRequest() {
+	home := q.gate.home
 	requests := q.gate.requests
 	request := requests.NewRequest(q.att)
-	q.askerKey = current.KeyedDigest("asker", fmt.Sprintf("%x %s", requests.Fingerprint(request), q.att.Call.Session))
+	q.sessionKey = home.KeyedDigest("asker", fmt.Sprintf("%x %s", requests.Fingerprint(request), q.att.Call.Session))
 
 	// Within one session, two integrations may have different names for the agent. The call waits under the first,
 	// unless a rule tells agents apart.
-	var asker string
-	_ = current.Store.View(func(tx *store.Tx) { asker = tx.Response(q.askerKey).Summary }) // the attempt fails later
-	if asker == "" || slices.ContainsFunc(q.att.Ruling.RegionalRules(), settings.DependsOnAgent) {
-		asker = q.att.Call.Agent
+	var agentName string
+	_ = home.Store.View(func(tx *store.Tx) { agentName = tx.Response(q.sessionKey).Summary }) // the attempt fails later
+	if agentName == "" || slices.ContainsFunc(q.att.Ruling.RegionalRules(), settings.DependsOnAgent) {
+		agentName = q.att.Call.Agent
 	}
 
-	request.AgentID = current.AgentID(asker)
+	request.AgentID = home.AgentID(agentName)
 	requests.Identify(request)
 	q.request = request
 	q.note = requests.Note(request)
@@ -98,10 +98,10 @@ func (q *Inquiry) Track(ctx context.Context, request *Request) {
 // Refresh reads the state of the request from the region.
 func (q *Inquiry) Refresh(ctx context.Context) {
 	if q.note.Withdrawn {
-		q.silence = q.gate.requests.Withdraw(ctx, q.request)
+		q.regionErr = q.gate.requests.Withdraw(ctx, q.request)
 	}
-	if q.silence == nil && q.request.Call != "" {
-		q.known, q.silence = q.gate.requests.State(ctx, q.request)
+	if q.regionErr == nil && q.request.Call != "" {
+		q.regionRequest, q.regionErr = q.gate.requests.State(ctx, q.request)
 	}
 }
 
@@ -110,59 +110,59 @@ func (q *Inquiry) HasRequest(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
 	defer cancel()
 
-	q.identify()
+	q.identifyRequest()
 	known, _ := q.gate.requests.State(ctx, q.request) // a silent region stops the call later
 	return known.State != ""
 }
 
 // State returns what the region said last about the request, such as [outcome.RequestApproved], or "".
-func (q *Inquiry) State() outcome.RequestState { return q.known.State }
+func (q *Inquiry) State() outcome.RequestState { return q.regionRequest.State }
 
 // RequestRecord returns the id in the log of the attempt that made the request. That may be an earlier one.
 func (q *Inquiry) RequestRecord() string { return q.gate.requests.Note(q.request).Record }
 
-// needSignature decides about a call by the state of its request. It uses the approval, if there is one.
-func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
+// spendApprovalOrHold decides about a call by the state of its request. It uses the approval, if there is one.
+func (q *Inquiry) spendApprovalOrHold(ctx context.Context) (Response, error) {
 	// A check gets here if the approval has arrived after its forecast.
-	if q.known.State != outcome.RequestApproved || q.att.Call.CheckOnly {
-		return q.wait("")
+	if q.regionRequest.State != outcome.RequestApproved || q.att.Call.CheckOnly {
+		return q.holdForApproval("")
 	}
 
 	q.att.Pending.Agent = q.request.AgentID
 	proof := q.submitAhead(ctx, q.request.Call, outcome.ApprovalSigned)
 	switch {
 	case q.att.Pending.InLedger():
-		if q.known.Once {
+		if q.regionRequest.Once {
 			_ = q.gate.requests.DropCopy(q.request) // it expires in any case
 		}
 		return Response{Verdict: effect.Allow}, nil
-	case q.silence != nil:
-		return q.wait(" " + approvalInDoubt)
+	case q.regionErr != nil:
+		return q.holdForApproval(" " + approvalInDoubt)
 	case lacksApproval(&proof):
 		// Usually another instance was faster. This attempt would be a second run, so it asks again.
-		why := sentence(proof.Message)
-		return q.wait(" This call was approved, but the region rejected the approval: " + why)
+		why := withPeriod(proof.Message)
+		return q.holdForApproval(" This call was approved, but the region rejected the approval: " + why)
 	}
-	return q.deniedByRegion(&proof), nil
+	return q.denyRejectedStep(&proof), nil
 }
 
-// wait denies a call until a person approves it, or permanently if nobody can.
-func (q *Inquiry) wait(remark string) (Response, error) {
-	if q.silence != nil && q.att.WriteAhead {
+// holdForApproval denies a call until a person approves it, or permanently if nobody can.
+func (q *Inquiry) holdForApproval(remark string) (Response, error) {
+	if q.regionErr != nil && q.att.WriteAhead {
 		return q.denyUnconfirmed(), nil
 	}
 
 	requests := q.gate.requests
 	request := q.request
-	if why := q.whyHopeless(); why != "" {
+	if why := q.explainFinalDenial(); why != "" {
 		// The person may be on another machine. While the copy exists, this machine's log says that the call waits.
-		_, noCopy := requests.PendingCall(request.Call)
-		if noCopy == nil && q.known.State == outcome.RequestRejected {
-			requests.LogDecision(request, q.known.Approver, false)
+		_, copyErr := requests.PendingCall(request.Call)
+		if copyErr == nil && q.regionRequest.State == outcome.RequestRejected {
+			requests.LogDecision(request, q.regionRequest.Approver, false)
 		}
 
 		_ = requests.DropCopy(request) // it expires in any case
-		return q.denyAnyway(why), nil
+		return q.denyWithReason(why), nil
 	}
 
 	att := q.att
@@ -173,78 +173,78 @@ func (q *Inquiry) wait(remark string) (Response, error) {
 		return Response{}, err
 	}
 
-	att.Awaits = awaited{q}
+	att.Awaits = heldRequest{q}
 	att.Pending.Agent = request.AgentID
 	att.Line.PendingID = request.ID
 	att.Line.Awaits = request.Call
 
-	if q.silence != nil && !q.gate.home.IsLocal() {
-		remark += " " + q.whyUndecided()
+	if q.regionErr != nil && !q.gate.home.IsLocal() {
+		remark += " " + q.explainRegionErr()
 	}
 	q.remark = remark
 
 	// A request in any other state is about to be replaced, and [Inquiry.Deliver] learns the entry of the new one.
-	if q.known.State != outcome.RequestPending {
+	if q.regionRequest.State != outcome.RequestPending {
 		return q.pendingResponse(0), nil
 	}
-	return q.pendingResponse(q.known.Entry), nil
+	return q.pendingResponse(q.regionRequest.Entry), nil
 }
 
 // pendingResponse returns the denial of a call that waits for the request in an entry. That is 0 if the region has not
 // confirmed the request, which then has no name yet.
 func (q *Inquiry) pendingResponse(entry int64) Response {
 	name := wire.RequestName(q.request.Call, entry)
-	whoApproves, advice := q.howToGoOn(name, entry != 0)
+	whoApproves, advice := q.approvalInstructions(name, entry != 0)
 	reason := q.att.Ruling.Reason()
 
 	// This machine's rules may have held the call before the region recognized it.
-	if repeat := q.att.Ruling.Repeat; repeat != nil && q.known.Repeats != 0 && q.att.Ruling.Rule != repeat.Name {
+	if repeat := q.att.Ruling.Repeat; repeat != nil && q.regionRequest.Repeats != 0 && q.att.Ruling.Rule != repeat.Name {
 		reason += " " + repeat.Message
 	}
 	reason += q.remark + whoApproves
 	return Response{Verdict: effect.Deny, Approval: name, Reason: reason, Advice: advice}
 }
 
-// whyUndecided puts q.silence into one sentence. It leaves out errors of the network, because an agent cannot act on
+// explainRegionErr puts q.silence into one sentence. It leaves out errors of the network, because an agent cannot act on
 // them.
-func (q *Inquiry) whyUndecided() string {
-	problem, answered := errors.AsType[*wire.Problem](q.silence)
-	if answered && problem.Status < http.StatusInternalServerError {
-		return "The region responded: " + sentence(redact.OneLine(problem.Detail, redact.QuoteBytesMax))
+func (q *Inquiry) explainRegionErr() string {
+	problem, hasResponded := errors.AsType[*wire.Problem](q.regionErr)
+	if hasResponded && problem.Status < http.StatusInternalServerError {
+		return "The region responded: " + withPeriod(redact.OneLine(problem.Detail, redact.QuoteBytesMax))
 	}
 
 	// A receipt can leave a proof undecided too, for example at the agent's quota.
-	if refusal, hasCode := errors.AsType[*pci.Reject](q.silence); hasCode && !answered {
-		return "The region responded: " + sentence(redact.OneLine(refusal.Error(), redact.QuoteBytesMax))
+	if refusal, hasCode := errors.AsType[*pci.Reject](q.regionErr); hasCode && !hasResponded {
+		return "The region responded: " + withPeriod(redact.OneLine(refusal.Error(), redact.QuoteBytesMax))
 	}
 	return "The region is not responding. Try again later."
 }
 
-// whyHopeless says why waiting would not help a call, or returns "".
-func (q *Inquiry) whyHopeless() string {
+// explainFinalDenial says why waiting would not help a call, or returns "".
+func (q *Inquiry) explainFinalDenial() string {
 	const final = " Do not retry: the call is denied until %v."
 	switch {
 	case q.request.Call == "":
 		return fmt.Sprintf("Calls larger than %d bytes can't be approved. Split this call into smaller ones.",
 			ReadableMax)
-	case q.known.State == outcome.RequestRejected && q.known.Reason != "":
-		return fmt.Sprintf("An approver rejected this call: %q."+final, q.known.Reason, q.known.Until)
-	case q.known.State == outcome.RequestRejected:
-		return fmt.Sprintf("An approver rejected this call."+final, q.known.Until)
-	case q.known.State == outcome.RequestExpired:
-		return fmt.Sprintf("The approval request for this call expired."+final, q.known.Until)
-	case q.known.State == "" && q.note.Refusal != "" && time.Since(q.note.At).Abs() < requestPause:
-		return refusedRequest(q.note.Refusal)
+	case q.regionRequest.State == outcome.RequestRejected && q.regionRequest.Reason != "":
+		return fmt.Sprintf("An approver rejected this call: %q."+final, q.regionRequest.Reason, q.regionRequest.Until)
+	case q.regionRequest.State == outcome.RequestRejected:
+		return fmt.Sprintf("An approver rejected this call."+final, q.regionRequest.Until)
+	case q.regionRequest.State == outcome.RequestExpired:
+		return fmt.Sprintf("The approval request for this call expired."+final, q.regionRequest.Until)
+	case q.regionRequest.State == "" && q.note.Refusal != "" && time.Since(q.note.At).Abs() < requestRetryDelay:
+		return explainRejectedRequest(q.note.Refusal)
 	}
 	return ""
 }
 
-func refusedRequest(refusal string) string {
-	return "The region rejected the approval request for this call: " + sentence(refusal)
+func explainRejectedRequest(refusal string) string {
+	return "The region rejected the approval request for this call: " + withPeriod(refusal)
 }
 
-// howToGoOn says who can approve a call, unless that is the user, and what the agent must do.
-func (q *Inquiry) howToGoOn(name string, isConfirmed bool) (whoApproves, advice string) {
+// approvalInstructions says who can approve a call, unless that is the user, and what the agent must do.
+func (q *Inquiry) approvalInstructions(name string, isConfirmed bool) (whoApproves, advice string) {
 	const (
 		elsewhere   = " The call is pending until %s runs %s."
 		repeatLater = "Tell the user, and retry the same call later."
@@ -272,14 +272,14 @@ func (q *Inquiry) howToGoOn(name string, isConfirmed bool) (whoApproves, advice 
 	return whoApproves, strings.TrimSpace(advice + " " + q.standingHint(name))
 }
 
-// awaited is the [record.ApprovalRequest] of an inquiry.
-type awaited struct{ *Inquiry }
+// heldRequest is the [record.ApprovalRequest] of an inquiry.
+type heldRequest struct{ *Inquiry }
 
-func (a awaited) IsSent(tx *store.Tx) bool {
+func (a heldRequest) IsSent(tx *store.Tx) bool {
 	switch {
-	case a.known.State != "" || a.note.Queued:
+	case a.regionRequest.State != "" || a.note.Queued:
 		return true
-	case a.silence != nil && a.note.Record != "":
+	case a.regionErr != nil && a.note.Record != "":
 		return true
 	}
 
@@ -287,34 +287,34 @@ func (a awaited) IsSent(tx *store.Tx) bool {
 	return anotherWasFaster
 }
 
-func (a awaited) AddSession(tx *store.Tx) bool {
+func (a heldRequest) AddSession(tx *store.Tx) bool {
 	// A step without a receipt may be in the ledger, and would contradict the attempt's line.
-	if !a.recordsSessions || a.inDoubt != "" {
+	if !a.recordsSessions || a.inDoubtSession != "" {
 		return false
 	}
 
 	note := a.sessionNote(tx.RequestNote(a.request.Call).Record)
-	if tx.Response(a.askerKey) == note {
+	if tx.Response(a.sessionKey) == note {
 		return false
 	}
 
-	tx.PutResponse(a.askerKey, note)
+	tx.PutResponse(a.sessionKey, note)
 	return true
 }
 
 // sessionNote says under which name a session waits, and for which request. logID is that request's id in the log.
-func (a awaited) sessionNote(logID string) store.Response {
-	_, asker, _ := strings.Cut(a.request.AgentID, ".")
-	return store.Response{Record: logID, Summary: asker}
+func (a heldRequest) sessionNote(logID string) store.Response {
+	_, agentName, _ := strings.Cut(a.request.AgentID, ".")
+	return store.Response{Record: logID, Summary: agentName}
 }
 
-func (a awaited) Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step) {
+func (a heldRequest) Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step) {
 	id = a.request.Call
 	line := a.att.Line
 	withdrawn := tx.RequestNote(id).Withdrawn
 	tx.PutRequestNote(id, store.RequestNote{Record: line.ID, At: time.Now(), Queued: true, Withdrawn: withdrawn})
 
-	tx.PutResponse(a.askerKey, a.sessionNote(line.ID))
+	tx.PutResponse(a.sessionKey, a.sessionNote(line.ID))
 	if a.att.Ruling.Rule == fate.BreakerRule().Name {
 		tx.PutResponse(breakerWaitKey, store.Response{Summary: line.At})
 	}
@@ -325,7 +325,7 @@ func (a awaited) Queue(tx *store.Tx, denied outbox.StepData) (id string, step st
 // request's name. If isChanged, final replaces the first denial: it has that name, or says why the region refused.
 func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) {
 	sender := q.gate.home.Outbox()
-	if q.att.Awaits == nil || q.silence != nil || q.known.State == outcome.RequestPending {
+	if q.att.Awaits == nil || q.regionErr != nil || q.regionRequest.State == outcome.RequestPending {
 		_ = sender.SubmitNow(ctx) // `bizra status` shows waiting items
 		return Response{}, false
 	}
@@ -339,13 +339,13 @@ func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) 
 	}
 
 	_ = q.gate.requests.DropCopy(q.request) // it expires in any case
-	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + refusedRequest(note.Refusal)}, true
+	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + explainRejectedRequest(note.Refusal)}, true
 }
 
 // Hold denies the call of [Inquiry.Track] until a person approves it, and records the request. If nobody can approve
 // it, the response has no id.
 func (q *Inquiry) Hold(ctx context.Context) (Response, error) {
-	denial, err := q.wait("")
+	denial, err := q.holdForApproval("")
 	if err != nil || q.att.Awaits == nil {
 		return denial, err
 	}
@@ -369,16 +369,16 @@ func (q *Inquiry) Withdraw(ctx context.Context) error {
 		return nil
 	}
 
-	q.identify()
+	q.identifyRequest()
 	if q.request.Call == "" {
 		return nil
 	}
 	return q.gate.requests.Withdraw(ctx, q.request)
 }
 
-// endWait withdraws the request of a call that runs without its approval, so that nobody approves a second run.
-func (q *Inquiry) endWait(ctx context.Context) {
-	if q.known.State == outcome.RequestPending {
+// endPendingRequest withdraws the request of a call that runs without its approval, so that nobody approves a second run.
+func (q *Inquiry) endPendingRequest(ctx context.Context) {
+	if q.regionRequest.State == outcome.RequestPending {
 		_ = q.gate.requests.EndRequest(ctx, q.request) // it expires in any case
 	}
 }
@@ -399,7 +399,7 @@ func (q *Inquiry) EndBreakerWait(ctx context.Context) {
 		return
 	}
 
-	q.identify()
+	q.identifyRequest()
 	if q.note.Record == "" {
 		return
 	}
@@ -408,5 +408,5 @@ func (q *Inquiry) EndBreakerWait(ctx context.Context) {
 	defer cancel()
 
 	q.Refresh(ctx)
-	q.endWait(ctx)
+	q.endPendingRequest(ctx)
 }
