@@ -19,14 +19,16 @@ type SentInput struct {
 	Directories string `json:"folders,omitempty"` // canonical JSON, or ""
 }
 
-// Bind replaces the key, the input and the directories in a first step by those of its identified request. They are the
-// same in every attempt and on every instance, because the region compares their digests with those of an approval or
-// an earlier attempt. A private input stays as it is.
+// Bind replaces the idempotency key, the input and the directories in a call's first step with those of the request,
+// which must be identified. It derives their salts from the request, so that the digests are the same in every attempt
+// and on every instance: the region compares them with those of an approval or an earlier attempt.
 func (req *Request) Bind(data *outbox.StepData) {
 	if req.Key != "" {
 		data.Attachments = data.Find(data.Meta.Conversation)
 		data.Meta.Key = data.AttachSalted(client.DeriveSalt(req.seed, req.Key))
 	}
+
+	// The region does not receive a private input, so that stays as it is.
 	if !req.Sent.Attached {
 		return
 	}
@@ -39,12 +41,14 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = policy.MaskInput(req.Tool, parseOrNull(input))
 	}
 
+	// Drop the attachments that are being replaced.
 	data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
 	data.Input = data.AttachSalted(client.DeriveSalt(req.seed, parseOrNull(input).Canonical()))
 	data.Directories = data.AttachSalted(client.DeriveSalt(req.seed, req.Sent.Directories))
 }
 
-// Bound returns [attachment.BoundFields] of the request's call, and the working directory in them, which may be "".
+// Bound returns the fields of the call that an approval is bound to ([attachment.BoundFields]), and the working
+// directory in them, which may be "".
 func (req *Request) Bound() (fields, dir string) {
 	data := outbox.StepData{Tool: req.Tool}
 	req.Bind(&data)
@@ -54,7 +58,7 @@ func (req *Request) Bound() (fields, dir string) {
 	return fields, parseOrNull([]byte(req.Sent.Directories)).At("dir").String()
 }
 
-// parseOrNull parses JSON that this program has written. Anything else gives null.
+// parseOrNull parses JSON that this program has written. It returns null if the text is invalid or too large.
 func parseOrNull(text []byte) pci.Value {
 	value, _ := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
 	return value

@@ -7,21 +7,25 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 )
 
-// Stored follows the transaction that has stored the attempt. If the call has used an approval or a limit, its repeats
-// share that until [Gate.Finished].
+// Stored must be called after the attempt is stored. If the call was submitted ahead, it remembers the call, so that
+// duplicate attempts are allowed under the same receipt until [Gate.Finished].
 func (q *Inquiry) Stored() {
 	if pending := q.att.Pending; pending.InLedger() {
 		q.gate.confirmed.calls.add(q.att.Call, q.request.Call+pending.Input, pending.Record)
 	}
 }
 
-// Finished notes that a call has its result, or with the id "" all calls of a session. A repeat needs a new approval.
+// Finished forgets a call that has its result, or all calls of a session if id is "". A further attempt then needs its
+// own approval.
 func (g *Gate) Finished(session, id string) { g.confirmed.calls.forget(session, id) }
 
-// isDuplicateOfRunningCall reports whether an earlier attempt of the call has used an approval or a limit, and has no result yet.
+// isDuplicateOfRunningCall reports whether an earlier attempt of the same call has the region's receipt, and no result
+// yet.
 func (q *Inquiry) isDuplicateOfRunningCall() bool {
 	call := q.att.Call
 	logID := q.gate.confirmed.calls.find(call, q.request.Call+q.att.Pending.Input)
+
+	// A call without an ID can't be told from a second run. The gateway and a proxy never ask twice about one call.
 	if logID == "" || call.ID == "" || !call.MayRepeat() {
 		return false
 	}
@@ -30,11 +34,11 @@ func (q *Inquiry) isDuplicateOfRunningCall() bool {
 	return q.gate.recorder.IsRunning(q.att, logID)
 }
 
-// runningCallsMax is how many running calls with a signed approval a process remembers.
+// runningCallsMax is the number of running calls that a process remembers.
 const runningCallsMax = 1000
 
-// runningCalls has the calls that have used a signed approval and have no result yet. A repeat of one is allowed
-// without using the approval again. That is a decision, so it must come from memory and not from a file.
+// runningCalls holds the calls that have the region's receipt and no result yet. A duplicate attempt of one is allowed
+// without spending another approval, so the list is in memory, where an agent cannot forge it.
 type runningCalls struct {
 	mu    sync.Mutex
 	calls []runningCall // oldest first
@@ -43,17 +47,18 @@ type runningCalls struct {
 type runningCall struct {
 	agent, session, id string
 	digest             string // of the request and the input
-	logID              string // id in the log
+	logID              string // ID of the call's record in the log
 }
 
-func (a *runningCalls) add(call *policy.Call, digest, logID string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// add remembers a running call. If the list is full, it drops the oldest one.
+func (r *runningCalls) add(call *policy.Call, digest, logID string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	if len(a.calls) == runningCallsMax {
-		a.calls = a.calls[1:]
+	if len(r.calls) == runningCallsMax {
+		r.calls = r.calls[1:]
 	}
-	a.calls = append(a.calls, runningCall{
+	r.calls = append(r.calls, runningCall{
 		agent:   call.Agent,
 		session: call.Session,
 		id:      call.ID,
@@ -62,12 +67,12 @@ func (a *runningCalls) add(call *policy.Call, digest, logID string) {
 	})
 }
 
-// find returns the log id of the newest attempt of a call that has used an approval, or "".
-func (a *runningCalls) find(call *policy.Call, digest string) string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// find returns the log ID of the latest running call with the same agent, session, ID and digest, or "".
+func (r *runningCalls) find(call *policy.Call, digest string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	for _, known := range slices.Backward(a.calls) {
+	for _, known := range slices.Backward(r.calls) {
 		if known.agent == call.Agent && known.session == call.Session && known.id == call.ID && known.digest == digest {
 			return known.logID
 		}
@@ -75,11 +80,11 @@ func (a *runningCalls) find(call *policy.Call, digest string) string {
 	return ""
 }
 
-// forget forgets a call, or all calls of a session if id is "".
-func (a *runningCalls) forget(session, id string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.calls = slices.DeleteFunc(a.calls, func(known runningCall) bool {
+// forget removes a call, or all calls of a session if id is "".
+func (r *runningCalls) forget(session, id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.calls = slices.DeleteFunc(r.calls, func(known runningCall) bool {
 		return known.session == session && (id == "" || known.id == id)
 	})
 }

@@ -20,22 +20,22 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A made-up token looks like a real one. It stops the tool call that writes or sends it, and each request to a model
-// that repeats the conversation. A person can declare such a value a false alarm. That declaration is a call like any
-// other: it waits under an id, needs a signature, and is in the ledger. A team forbids it with a rule against the label
-// "false-alarm".
+// A made-up token looks like a real one. It blocks the tool call that writes or sends it, and each model request that
+// repeats the conversation. A person can declare such a value a false alarm. That declaration is a call like any other:
+// it is held under a call ID, needs a signature, and is recorded in the ledger. A team can forbid it with a rule
+// against the label "false-alarm".
 
 const (
 	toolFalseAlarm = "false_alarm"
 
-	secretsNamedMax = 5      // in one denial; each gets a waiting call
+	secretsNamedMax = 5      // in one denial; each gets an approval request
 	falseAlarmsMax  = 10_000 // in memory; with more, all need a new approval
 
-	// PlaceBytesMax limits the name of the place where a secret is.
+	// PlaceBytesMax limits the description of where a secret was found.
 	PlaceBytesMax = 200
 )
 
-// falseAlarmScope says where a value is a false alarm: in the requests to a tier, or without a tier in tool calls.
+// falseAlarmScope says where a value is a false alarm: in model requests to a tier, or in tool calls if tier is "".
 type falseAlarmScope struct{ agent, dir, session, tier string }
 
 func scopeOf(call *policy.Call, tier string) falseAlarmScope {
@@ -52,7 +52,7 @@ type falseAlarm struct {
 	once    bool // it was approved for a single use, and not for a period
 }
 
-// falseAlarms has the approvals that the region has confirmed. They are not in a file, because an agent could write it.
+// falseAlarms holds the false alarms whose approvals the region has confirmed; see [Confirmed].
 type falseAlarms struct {
 	mu        sync.Mutex
 	confirmed map[falseAlarmKey]*falseAlarm
@@ -64,6 +64,7 @@ func (f *falseAlarms) get(key falseAlarmKey) *falseAlarm {
 	return f.confirmed[key]
 }
 
+// add remembers a false alarm. If the map is full, it first forgets all others.
 func (f *falseAlarms) add(key falseAlarmKey, alarm *falseAlarm) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -84,17 +85,19 @@ func (g *Gate) alarmKey(scope falseAlarmScope, found secret.Credential) falseAla
 	return falseAlarmKey{scope, g.home.KeyedDigest("secret", found.Value)}
 }
 
-// isFalseAlarm reports whether a confirmed approval still applies, and forgets it if not. One for a single use lasts
-// for its session. One for a period can expire, or be ended. Only the region can uphold it.
+// isFalseAlarm reports whether a value has a confirmed approval that still applies. It forgets one that does not.
 func (g *Gate) isFalseAlarm(ctx context.Context, key falseAlarmKey) bool {
 	alarm := g.confirmed.falseAlarms.get(key)
 	if alarm == nil {
 		return false
 	}
+
+	// A single-use approval is already spent, and lasts for the rest of its session.
 	if alarm.once {
 		return true
 	}
 
+	// An approval for a period can expire or be ended, so the region must confirm it each time.
 	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
 	defer cancel()
 	if known, _ := g.requests.State(ctx, alarm.request); known.State == outcome.RequestApproved && !known.Once {
@@ -105,7 +108,7 @@ func (g *Gate) isFalseAlarm(ctx context.Context, key falseAlarmKey) bool {
 	return false
 }
 
-// withoutFalseAlarms returns the values that count as secrets.
+// withoutFalseAlarms returns the credentials that are not false alarms in a scope.
 func (g *Gate) withoutFalseAlarms(
 	ctx context.Context, scope falseAlarmScope, all []secret.Credential,
 ) []secret.Credential {
@@ -114,16 +117,17 @@ func (g *Gate) withoutFalseAlarms(
 	})
 }
 
-// FalseAlarmsOf returns [policy.Facts.IsFalseAlarm] for a tool call. That does not ask the region, so a call with
-// secrets may run only after [Gate.SettleFalseAlarms].
+// FalseAlarmsOf returns [policy.Facts.IsFalseAlarm] for a tool call. That function does not contact the region, so a
+// call with secrets may run only after [Gate.SettleFalseAlarms].
 func (g *Gate) FalseAlarmsOf(call *policy.Call) func(secret.Credential) bool {
 	return func(found secret.Credential) bool {
 		return g.confirmed.falseAlarms.get(g.alarmKey(scopeOf(call, ""), found)) != nil
 	}
 }
 
-// SettleFalseAlarms brings the false alarms among the secrets of a tool call up to date. The call must then be
-// evaluated again. If it is denied only because of the other secrets, the advice says how a person approves them.
+// SettleFalseAlarms checks with the region which secrets of a tool call are false alarms. The caller must then evaluate
+// the call again. If only the remaining secrets cause a denial, it requests approval for them, and returns advice on
+// how to give it.
 func (g *Gate) SettleFalseAlarms(ctx context.Context, att *record.Attempt) (advice string) {
 	scope := scopeOf(att.Call, "")
 	secrets := g.withoutFalseAlarms(ctx, scope, att.Ruling.Secrets)
@@ -136,7 +140,7 @@ func (g *Gate) SettleFalseAlarms(ctx context.Context, att *record.Attempt) (advi
 		return ""
 	}
 
-	// Nobody should sign for a call that stays denied.
+	// Don't ask anyone to sign if the call would be denied even without its secrets.
 	facts.IsFalseAlarm = func(secret.Credential) bool { return true }
 	if g.rules.Evaluator.Evaluate(att.Call, facts).Verdict == effect.Deny {
 		return ""
@@ -146,8 +150,9 @@ func (g *Gate) SettleFalseAlarms(ctx context.Context, att *record.Attempt) (advi
 	return g.requestFalseAlarms(ctx, scope, secrets, func(string) string { return place })
 }
 
-// ClearForTier reports whether all secrets in a request to a tier of models are false alarms. If not, the advice says
-// where the others are, and how a person approves them. placeOf describes where a value is.
+// ClearForTier reports whether all secrets in a model request to a tier are false alarms. If not, it requests approval
+// for the others, and the advice says where they are and how to approve them. placeOf describes where a value was
+// found.
 func (g *Gate) ClearForTier(
 	ctx context.Context, call *policy.Call, tier string, secrets []secret.Credential, placeOf func(value string) string,
 ) (advice string, cleared bool) {
@@ -156,7 +161,8 @@ func (g *Gate) ClearForTier(
 	return advice, advice == ""
 }
 
-// requestFalseAlarms asks about each value. It returns sentences about those that no person has signed.
+// requestFalseAlarms calls [Gate.requestFalseAlarm] for each secret. It returns advice about those that are not
+// approved, or "" if all are.
 func (g *Gate) requestFalseAlarms(
 	ctx context.Context, scope falseAlarmScope, secrets []secret.Credential, placeOf func(string) string,
 ) string {
@@ -170,14 +176,16 @@ func (g *Gate) requestFalseAlarms(
 		place := placeOf(found.Value)
 		description := describeSecret(found)
 		if remark, approved := g.requestFalseAlarm(ctx, g.alarmKey(scope, found), description, place); !approved {
-			remaining = append(remaining, strings.TrimSpace(fmt.Sprintf("The %s is in %s. %s", description, place, remark)))
+			advice := fmt.Sprintf("The %s is in %s. %s", description, place, remark)
+			remaining = append(remaining, strings.TrimSpace(advice))
 		}
 	}
 	return strings.Join(remaining, " ")
 }
 
-// describeSecret names a value without giving it away. All tokens of a vendor begin alike. Without the end and the
-// length, an agent could show the person a made-up token, and pass on the id that waits for a real one.
+// describeSecret identifies a value without revealing it. It includes the last characters and the length, because all
+// tokens of a vendor start alike. Otherwise an agent could show the person a made-up token, and pass on the approval ID
+// of a real one.
 func describeSecret(found secret.Credential) string {
 	size := len(found.Value)
 	head := found.Value[:min(4, size/4)]
@@ -186,8 +194,9 @@ func describeSecret(found secret.Credential) string {
 	return strings.ToValidUTF8(fmt.Sprintf("%s %s…%s (%d characters)", found.Kind, head, tail, size), "?")
 }
 
-// requestFalseAlarm makes the call that declares a value harmless, and reports whether a person has signed it. If not, the
-// remark may say how to go on. No standing approval covers that call, because the person must look at each value.
+// requestFalseAlarm makes the call that declares a value harmless, and reports whether a person has approved it. If
+// not, the call is held, and remark may say what to do next. No standing approval covers it, because the person must
+// look at each value.
 func (g *Gate) requestFalseAlarm(
 	ctx context.Context, key falseAlarmKey, description, place string,
 ) (remark string, approved bool) {
@@ -227,7 +236,7 @@ func (g *Gate) requestFalseAlarm(
 	return "", response.Verdict == effect.Allow
 }
 
-// newFalseAlarmCall returns the call that a person reads and signs.
+// newFalseAlarmCall returns the declaration that a person reads and signs, as a call.
 func newFalseAlarmCall(key falseAlarmKey, description, place string) *policy.Call {
 	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.dir, Tool: toolFalseAlarm}
 	call.Event = "tool call"
@@ -246,6 +255,7 @@ func newFalseAlarmCall(key falseAlarmKey, description, place string) *policy.Cal
 	return call
 }
 
+// newFalseAlarmAttempt returns the attempt of a declaration, and gives the call the ID of its log line.
 func (g *Gate) newFalseAlarmAttempt(call *policy.Call, ruling *policy.Ruling) *record.Attempt {
 	arguments := leaderanalysis.Arguments(call.Input)
 	began := time.Now()
@@ -269,7 +279,7 @@ func (q *Inquiry) confirmFalseAlarm(ctx context.Context, key falseAlarmKey) erro
 		return err
 	}
 
-	// The end of its turn may just have recorded the call without a result. Then it gets a second line.
+	// The end of the turn may just have recorded the call without a result. Finish then needs a new log line.
 	reevaluate := func() (*policy.Ruling, *store.LogLine) {
 		ruling := q.gate.rules.Evaluator.Evaluate(att.Call, q.gate.rules.FactsOf(att.Call))
 		return ruling, record.NewToolLine(att.Call, ruling, time.Now())

@@ -17,7 +17,7 @@ const (
 	Pending                   // it requires an approval that it does not have
 )
 
-// Forecast predicts the result of [Inquiry.Resolve]. It only reads.
+// Forecast predicts the result of [Inquiry.Resolve]. It spends no approval and creates no request.
 func (q *Inquiry) Forecast(ctx context.Context) Forecast {
 	ctx, cancel := withRegionDeadline(ctx)
 	defer cancel()
@@ -46,7 +46,8 @@ func (q *Inquiry) Forecast(ctx context.Context) Forecast {
 	return Pending
 }
 
-// mayHaveStanding reports whether this machine knows of a standing approval for the call. The region has the last word.
+// mayHaveStanding reports whether this machine has the file of a standing approval that covers the call. Only the
+// region knows whether that approval is still active.
 func (q *Inquiry) mayHaveStanding() bool {
 	standing, err := q.neededStanding()
 	return err == nil && q.gate.requests.HasStanding(standing.ID, q.att.Pending.Agent) && q.isCoveredBy(standing)

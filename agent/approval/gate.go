@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Gate lets a call pass if it has an approval or is within its limits. It works under one value of its home's settings,
-// and is safe for concurrent use.
+// Gate allows a call if it has an approval or is within its limits. It uses one snapshot of its home's settings, and is
+// safe for concurrent use.
 type Gate struct {
 	home      *homedir.Home
 	requests  *Manager
@@ -25,14 +25,14 @@ type Gate struct {
 	rules     Rules
 }
 
-// Rules is how a [Gate] has a call evaluated again.
+// Rules lets a [Gate] evaluate a call again.
 type Rules struct {
 	Evaluator *policy.Evaluator
 	FactsOf   func(*policy.Call) *policy.Facts
 }
 
-// Confirmed has the approvals that the region has confirmed to this process. They are not in a file, because an agent
-// could write it. The zero value is empty.
+// Confirmed holds the approvals that the region has confirmed to this process. They are kept in memory, because an
+// agent could write a file. The zero value is empty.
 type Confirmed struct {
 	calls       runningCalls
 	falseAlarms falseAlarms
@@ -53,34 +53,36 @@ type Response struct {
 	Retryable bool // the call is denied only because the region has not decided
 }
 
-// Inquiry is what one attempt finds out about the approval of its call. It notes in the attempt what must be recorded.
+// Inquiry holds what one attempt of a call has learned about its approval. It updates the attempt with what must be
+// recorded.
 type Inquiry struct {
 	gate *Gate
 	att  *record.Attempt
 
 	request        *Request
-	note           store.RequestNote // from before the region was asked
+	note           store.RequestNote // this home's note about the request, read before the region was contacted
 	regionRequest  wire.Request      // the region's record of the request, or empty
-	regionErr      error             // why the region has not responded
-	inDoubtSession string            // the session of a step that was submitted, and has no receipt
+	regionErr      error             // set if the region has not responded, or has not decided
+	inDoubtSession string            // session of a step that was submitted but has no receipt
 
-	remark     string // for the reason of a call that waits
-	sessionKey string // of the stored name under which the call waits in its session
-	canClick   bool   // the integration can ask a person, and the agent is attended
+	remark     string // appended to the reason of a held call
+	sessionKey string // store key of the agent name and the request under which this session holds the call
+	canClick   bool   // the integration can prompt a person, and the agent is attended
 
-	recordsSessions bool // each session that waits for the request gets a record
+	recordsSessions bool // each session in which the call is held gets a record
 }
 
 // Inquiry returns the inquiry of an attempt. It reads nothing yet.
 func (g *Gate) Inquiry(att *record.Attempt) *Inquiry { return &Inquiry{gate: g, att: att} }
 
-// Resolve decides about a call for which a rule asks or has a limit, or that must be written ahead. It may use up an
-// approval or a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
+// Resolve decides a call that requires approval, counts toward a limit, or must be written ahead. It may spend an
+// approval or part of a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
 func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	ctx, cancel := withRegionDeadline(ctx)
 	defer cancel()
 
 	q.identifyRequest()
+	// A call that already has a receipt must not spend a second approval, or be counted twice.
 	if q.isDuplicateOfRunningCall() || q.shareFirstDecision(ctx) {
 		return Response{Verdict: effect.Allow}, nil
 	}
@@ -88,21 +90,21 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	att := q.att
 	q.canClick = att.Call.CanAsk && q.gate.home.Outbox().Attended(ctx, att.Pending.Agent)
 
-	// Instances of an agent, and the processes that resume a conversation, poll under ever new sessions.
+	// Instances of an agent, and processes that resume a conversation, poll under a new session each time.
 	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Conversation == ""
 
-	// A question in the agent's CLI need not wait for the region, unless the call has asked there before.
+	// If a click is enough, the prompt need not wait for the region, unless the call already has a request there.
 	needsSignature := !q.isClickEnough() && att.Ruling.MayNeedApproval()
 	if needsSignature || q.note.Record != "" {
 		q.Refresh(ctx)
 	}
 
 	if att.Ruling.Verdict == effect.Allow {
-		if response, settled := q.submitWithoutApproval(ctx); settled {
+		if response, isDecided := q.submitWithoutApproval(ctx); isDecided {
 			return response, nil
 		}
 
-		// If this machine lacks the region's rule, it has not looked for an approval yet.
+		// The region requires approval. If this machine lacks that rule, it has not read the request's state yet.
 		if !needsSignature && q.note.Record == "" && att.WriteAhead {
 			q.Refresh(ctx)
 		}
@@ -110,10 +112,11 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	return q.requireApproval(ctx)
 }
 
-// storeReserve is the part of a call's time that a silent region must leave for storing the answer.
+// storeReserve is the part of a call's timeout that remains for storing the decision if the region does not respond.
 const storeReserve = 2 * time.Second
 
-// withRegionDeadline returns the context for asking the region about a call.
+// withRegionDeadline returns the context for requests to the region. It ends [storeReserve] before ctx does, or after
+// [record.Timeout] if ctx has no deadline.
 func withRegionDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, limited := ctx.Deadline()
 	if !limited {
@@ -122,9 +125,11 @@ func withRegionDeadline(ctx context.Context) (context.Context, context.CancelFun
 	return context.WithDeadline(ctx, deadline.Add(-storeReserve))
 }
 
-// requireApproval decides about a call for which a rule asks.
+// requireApproval decides a call that requires approval. It tries a signed decision, a standing approval and a click,
+// in that order, and otherwise holds the call.
 func (q *Inquiry) requireApproval(ctx context.Context) (Response, error) {
-	// A decision about this very call comes first, so that no approval is left over and a rejection is final.
+	// A decision about this specific call takes precedence, so that no approval is left unspent and a rejection is
+	// final.
 	if isDecided := q.regionRequest.State != "" && q.regionRequest.State != outcome.RequestPending; isDecided {
 		return q.spendApprovalOrHold(ctx)
 	}
@@ -136,14 +141,15 @@ func (q *Inquiry) requireApproval(ctx context.Context) (Response, error) {
 		q.att.Pending.Data.Approval = outcome.ApprovalClick // recorded only if the call runs
 		return Response{Verdict: effect.Ask, Reason: q.att.Ruling.Reason(), Advice: q.standingHint("")}, nil
 	}
+
 	if q.att.Call.CanAsk && !q.canClick && !q.gate.home.IsLocal() {
 		return q.holdForApproval(" It can't be approved with a click, because the agent is not registered as attended.")
 	}
 	return q.holdForApproval("")
 }
 
-// isClickEnough reports whether the question of an agent's CLI can approve a call. The call runs right after the click,
-// so the region could no longer check a signer or refuse it for a limit or a license.
+// isClickEnough reports whether a confirmation at the agent CLI's prompt can approve the call. The call runs right
+// after the click, so this is false if the region must first check a signer, a limit or a license.
 func (q *Inquiry) isClickEnough() bool {
 	if q.att.WriteAhead || q.att.Ruling.NeedsLicense {
 		return false
@@ -151,7 +157,9 @@ func (q *Inquiry) isClickEnough() bool {
 
 	ruling := q.att.Ruling
 	rules := ruling.RegionalRules()
-	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || (rule.Above.IsSet() && !requiresApproval(rule)) }
+	needsRegion := func(rule *effect.Rule) bool {
+		return rule.By != "" || (rule.Above.IsSet() && !requiresApproval(rule))
+	}
 
 	// The region may name a rule that this machine does not have yet.
 	isKnown := ruling.Rule == "" ||
@@ -159,7 +167,7 @@ func (q *Inquiry) isClickEnough() bool {
 	return q.canClick && isKnown && !slices.ContainsFunc(rules, needsRegion)
 }
 
-// denyWithReason denies a call for a reason besides its rule.
+// denyWithReason marks the attempt as denied. The response has the rule's reason, followed by why.
 func (q *Inquiry) denyWithReason(why string) Response {
 	q.att.MarkDenied()
 	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + why}
@@ -167,5 +175,5 @@ func (q *Inquiry) denyWithReason(why string) Response {
 
 func requiresApproval(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
 
-// withPeriod ends a message of the region with one period, whether or not it has one.
+// withPeriod returns message with a period at its end, whether or not it had one.
 func withPeriod(message string) string { return strings.TrimSuffix(message, ".") + "." }

@@ -21,14 +21,14 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A call waits for a person by being denied and repeated. Its first attempt is recorded as a request, which the outbox
-// brings to the region's inbox. Later attempts only read the state of that request, on whichever instance they are
-// made. On a workstation, the first of them in each further session is recorded as a denial.
+// A held call does not block: it is denied, and the agent retries it. Its first attempt is recorded as a request, which
+// the outbox submits to the region's inbox. Later attempts, on any instance, only read the state of that request. On a
+// workstation, the first attempt in each further session is also recorded as a denial.
 
-// requestRetryDelay is how long a request is not sent again after the region has refused it. Each try adds an entry.
+// requestRetryDelay is the time before a request that the region has rejected is sent again. Each try adds an entry.
 const requestRetryDelay = 30 * time.Second
 
-// NewRequest returns what a person would have to approve. It has no agent and no id yet.
+// NewRequest returns the request that a person would have to approve for an attempt. It has no agent and no ID yet.
 func (m *Manager) NewRequest(att *record.Attempt) *Request {
 	request := &Request{
 		At:           att.Line.At,
@@ -42,6 +42,7 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		Effects:      att.Ruling.Effects,
 		Disclosed:    m.settings.IsStandalone() || att.Ruling.ApproverTeam() != "",
 	}
+	// The region remembers this call's idempotency key.
 	if repeat := att.Ruling.Repeat; repeat != nil {
 		request.Key = att.Call.Key
 		request.Input = att.Call.KeyedInput()
@@ -64,17 +65,18 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 	return request
 }
 
-// identifyRequest gives the inquiry its request. It does not ask the region.
+// identifyRequest builds the inquiry's request, computes its call ID, and loads its note. It does not contact the
+// region.
 func (q *Inquiry) identifyRequest() {
 	home := q.gate.home
 	requests := q.gate.requests
 	request := requests.NewRequest(q.att)
 	q.sessionKey = home.KeyedDigest("asker", fmt.Sprintf("%x %s", requests.Fingerprint(request), q.att.Call.Session))
 
-	// Within one session, two integrations may have different names for the agent. The call waits under the first,
-	// unless a rule tells agents apart.
+	// Within one session, two integrations may have different names for the agent. The call is held under the first
+	// name, unless a rule tells agents apart.
 	var agentName string
-	_ = home.Store.View(func(tx *store.Tx) { agentName = tx.Response(q.sessionKey).Summary }) // the attempt fails later
+	_ = home.Store.View(func(tx *store.Tx) { agentName = tx.Response(q.sessionKey).Summary }) // storing fails later
 	if agentName == "" || slices.ContainsFunc(q.att.Ruling.RegionalRules(), settings.DependsOnAgent) {
 		agentName = q.att.Call.Agent
 	}
@@ -85,8 +87,8 @@ func (q *Inquiry) identifyRequest() {
 	q.note = requests.Note(request)
 }
 
-// Track takes the place of [Inquiry.Resolve] for a caller that has identified the request, and that uses its approval
-// itself. If a rule may require an approval, Track reads the request's state from the region.
+// Track replaces [Inquiry.Resolve] for a caller that has identified the request, and that spends its approval itself.
+// If a rule may require approval, Track reads the request's state from the region.
 func (q *Inquiry) Track(ctx context.Context, request *Request) {
 	q.request = request
 	if q.att.Ruling.MayNeedApproval() {
@@ -95,8 +97,9 @@ func (q *Inquiry) Track(ctx context.Context, request *Request) {
 	}
 }
 
-// Refresh reads the state of the request from the region.
+// Refresh reads the state of the request from the region. It does nothing more once the region has failed to respond.
 func (q *Inquiry) Refresh(ctx context.Context) {
+	// Complete a withdrawal that failed earlier, so that the call cannot use the withdrawn approval.
 	if q.note.Withdrawn {
 		q.regionErr = q.gate.requests.Withdraw(ctx, q.request)
 	}
@@ -111,19 +114,20 @@ func (q *Inquiry) HasRequest(ctx context.Context) bool {
 	defer cancel()
 
 	q.identifyRequest()
-	known, _ := q.gate.requests.State(ctx, q.request) // a silent region stops the call later
+	known, _ := q.gate.requests.State(ctx, q.request) // an unresponsive region stops the call later
 	return known.State != ""
 }
 
-// State returns what the region said last about the request, such as [outcome.RequestApproved], or "".
+// State returns the request's state as last read from the region, such as [outcome.RequestApproved], or "".
 func (q *Inquiry) State() outcome.RequestState { return q.regionRequest.State }
 
-// RequestRecord returns the id in the log of the attempt that made the request. That may be an earlier one.
+// RequestRecord returns the log ID of the attempt that made the request, which may be an earlier attempt.
 func (q *Inquiry) RequestRecord() string { return q.gate.requests.Note(q.request).Record }
 
-// spendApprovalOrHold decides about a call by the state of its request. It uses the approval, if there is one.
+// spendApprovalOrHold allows the call if its request is approved and the region lets it spend that approval. Otherwise
+// it holds or denies the call.
 func (q *Inquiry) spendApprovalOrHold(ctx context.Context) (Response, error) {
-	// A check gets here if the approval has arrived after its forecast.
+	// A check-only call must spend nothing. It gets here if the approval has arrived after its forecast.
 	if q.regionRequest.State != outcome.RequestApproved || q.att.Call.CheckOnly {
 		return q.holdForApproval("")
 	}
@@ -139,14 +143,15 @@ func (q *Inquiry) spendApprovalOrHold(ctx context.Context) (Response, error) {
 	case q.regionErr != nil:
 		return q.holdForApproval(" " + approvalInDoubt)
 	case lacksApproval(&proof):
-		// Usually another instance was faster. This attempt would be a second run, so it asks again.
+		// Usually another instance has spent it first. This attempt would be a second run, so it needs a new approval.
 		why := withPeriod(proof.Message)
 		return q.holdForApproval(" This call was approved, but the region rejected the approval: " + why)
 	}
 	return q.denyRejectedStep(&proof), nil
 }
 
-// holdForApproval denies a call until a person approves it, or permanently if nobody can.
+// holdForApproval denies a call until a person approves it, and prepares the attempt to record its request. If nobody
+// can approve the call, the denial is final. remark is appended to the reason.
 func (q *Inquiry) holdForApproval(remark string) (Response, error) {
 	if q.regionErr != nil && q.att.WriteAhead {
 		return q.denyUnconfirmed(), nil
@@ -155,7 +160,8 @@ func (q *Inquiry) holdForApproval(remark string) (Response, error) {
 	requests := q.gate.requests
 	request := q.request
 	if why := q.explainFinalDenial(); why != "" {
-		// The person may be on another machine. While the copy exists, this machine's log says that the call waits.
+		// The approver may be on another machine, so log the rejection here. While the local copy exists, this
+		// machine's log still shows the call as pending.
 		_, copyErr := requests.PendingCall(request.Call)
 		if copyErr == nil && q.regionRequest.State == outcome.RequestRejected {
 			requests.LogDecision(request, q.regionRequest.Approver, false)
@@ -190,23 +196,24 @@ func (q *Inquiry) holdForApproval(remark string) (Response, error) {
 	return q.pendingResponse(q.regionRequest.Entry), nil
 }
 
-// pendingResponse returns the denial of a call that waits for the request in an entry. That is 0 if the region has not
-// confirmed the request, which then has no name yet.
+// pendingResponse returns the denial of a held call. entry is the index of its request's ledger entry, or 0 if the
+// region has not confirmed the request, whose approval ID is then incomplete.
 func (q *Inquiry) pendingResponse(entry int64) Response {
 	name := wire.RequestName(q.request.Call, entry)
 	whoApproves, advice := q.approvalInstructions(name, entry != 0)
 	reason := q.att.Ruling.Reason()
 
-	// This machine's rules may have held the call before the region recognized it.
-	if repeat := q.att.Ruling.Repeat; repeat != nil && q.regionRequest.Repeats != 0 && q.att.Ruling.Rule != repeat.Name {
+	// This machine's rules may have held the call before the region recognized it as a repeat.
+	repeat := q.att.Ruling.Repeat
+	if repeat != nil && q.regionRequest.Repeats != 0 && q.att.Ruling.Rule != repeat.Name {
 		reason += " " + repeat.Message
 	}
 	reason += q.remark + whoApproves
 	return Response{Verdict: effect.Deny, Approval: name, Reason: reason, Advice: advice}
 }
 
-// explainRegionErr puts q.silence into one sentence. It leaves out errors of the network, because an agent cannot act on
-// them.
+// explainRegionErr describes q.regionErr for the agent. It omits the details of network errors, because an agent cannot
+// act on them.
 func (q *Inquiry) explainRegionErr() string {
 	problem, hasResponded := errors.AsType[*wire.Problem](q.regionErr)
 	if hasResponded && problem.Status < http.StatusInternalServerError {
@@ -220,7 +227,8 @@ func (q *Inquiry) explainRegionErr() string {
 	return "The region is not responding. Try again later."
 }
 
-// explainFinalDenial says why waiting would not help a call, or returns "".
+// explainFinalDenial says why the call cannot be approved now, so that holding it would not help. It returns "" if it
+// can be.
 func (q *Inquiry) explainFinalDenial() string {
 	const final = " Do not retry: the call is denied until %v."
 	switch {
@@ -243,7 +251,8 @@ func explainRejectedRequest(refusal string) string {
 	return "The region rejected the approval request for this call: " + withPeriod(refusal)
 }
 
-// approvalInstructions says who can approve a call, unless that is the user, and what the agent must do.
+// approvalInstructions returns a sentence about who can approve the call, unless that is the user, and advice for the
+// agent. name is the approval ID, or only its prefix if the region has not confirmed the request.
 func (q *Inquiry) approvalInstructions(name string, isConfirmed bool) (whoApproves, advice string) {
 	const (
 		elsewhere   = " The call is pending until %s runs %s."
@@ -272,61 +281,70 @@ func (q *Inquiry) approvalInstructions(name string, isConfirmed bool) (whoApprov
 	return whoApproves, strings.TrimSpace(advice + " " + q.standingHint(name))
 }
 
-// heldRequest is the [record.ApprovalRequest] of an inquiry.
+// heldRequest is the [record.ApprovalRequest] of an inquiry whose call is held.
 type heldRequest struct{ *Inquiry }
 
-func (a heldRequest) IsSent(tx *store.Tx) bool {
+// IsSent reports whether the request is in the region or on its way there, so that it need not be queued.
+func (h heldRequest) IsSent(tx *store.Tx) bool {
 	switch {
-	case a.regionRequest.State != "" || a.note.Queued:
+	case h.regionRequest.State != "" || h.note.Queued:
 		return true
-	case a.regionErr != nil && a.note.Record != "":
+	// The region cannot say whether it has the request, but an earlier attempt has made one.
+	case h.regionErr != nil && h.note.Record != "":
 		return true
 	}
 
-	anotherWasFaster := tx.RequestNote(a.request.Call).Record != a.note.Record
+	// A concurrent attempt may have queued the request since this one read the note.
+	anotherWasFaster := tx.RequestNote(h.request.Call).Record != h.note.Record
 	return anotherWasFaster
 }
 
-func (a heldRequest) AddSession(tx *store.Tx) bool {
+// AddSession notes that the call is held in the attempt's session. It reports whether the attempt needs a record,
+// because it is the first one there.
+func (h heldRequest) AddSession(tx *store.Tx) bool {
 	// A step without a receipt may be in the ledger, and would contradict the attempt's line.
-	if !a.recordsSessions || a.inDoubtSession != "" {
+	if !h.recordsSessions || h.inDoubtSession != "" {
 		return false
 	}
 
-	note := a.sessionNote(tx.RequestNote(a.request.Call).Record)
-	if tx.Response(a.sessionKey) == note {
+	note := h.sessionNote(tx.RequestNote(h.request.Call).Record)
+	if tx.Response(h.sessionKey) == note {
 		return false
 	}
 
-	tx.PutResponse(a.sessionKey, note)
+	tx.PutResponse(h.sessionKey, note)
 	return true
 }
 
-// sessionNote says under which name a session waits, and for which request. logID is that request's id in the log.
-func (a heldRequest) sessionNote(logID string) store.Response {
-	_, agentName, _ := strings.Cut(a.request.AgentID, ".")
+// sessionNote returns what is stored under a session's key: the agent name under which the call is held, and logID, the
+// log ID of its request.
+func (h heldRequest) sessionNote(logID string) store.Response {
+	_, agentName, _ := strings.Cut(h.request.AgentID, ".")
 	return store.Response{Record: logID, Summary: agentName}
 }
 
-func (a heldRequest) Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step) {
-	id = a.request.Call
-	line := a.att.Line
+// Queue notes that the request is in the outbox, and returns its call ID and its step. denied is the call's first step.
+func (h heldRequest) Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step) {
+	id = h.request.Call
+	line := h.att.Line
 	withdrawn := tx.RequestNote(id).Withdrawn
 	tx.PutRequestNote(id, store.RequestNote{Record: line.ID, At: time.Now(), Queued: true, Withdrawn: withdrawn})
 
-	tx.PutResponse(a.sessionKey, a.sessionNote(line.ID))
-	if a.att.Ruling.Rule == fate.BreakerRule().Name {
+	tx.PutResponse(h.sessionKey, h.sessionNote(line.ID))
+	// See [Inquiry.EndBreakerWait].
+	if h.att.Ruling.Rule == fate.BreakerRule().Name {
 		tx.PutResponse(breakerWaitKey, store.Response{Summary: line.At})
 	}
-	return id, a.request.Step(denied)
+	return id, h.request.Step(denied)
 }
 
-// Deliver submits a stored denial. If that is a new request, it waits briefly for the region, whose entry completes the
-// request's name. If isChanged, final replaces the first denial: it has that name, or says why the region refused.
+// Deliver submits a stored denial to the region. For a new request, it waits briefly for the ledger entry, whose index
+// completes the approval ID. If isChanged is true, final replaces the earlier denial: it has the complete ID, or says
+// why the region rejected the request.
 func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) {
 	sender := q.gate.home.Outbox()
 	if q.att.Awaits == nil || q.regionErr != nil || q.regionRequest.State == outcome.RequestPending {
-		_ = sender.SubmitNow(ctx) // `bizra status` shows waiting items
+		_ = sender.SubmitNow(ctx) // `bizra status` shows unsent items
 		return Response{}, false
 	}
 
@@ -339,11 +357,12 @@ func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) 
 	}
 
 	_ = q.gate.requests.DropCopy(q.request) // it expires in any case
-	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + explainRejectedRequest(note.Refusal)}, true
+	reason := q.att.Ruling.Reason() + " " + explainRejectedRequest(note.Refusal)
+	return Response{Verdict: effect.Deny, Reason: reason}, true
 }
 
 // Hold denies the call of [Inquiry.Track] until a person approves it, and records the request. If nobody can approve
-// it, the response has no id.
+// it, the response has no approval ID.
 func (q *Inquiry) Hold(ctx context.Context) (Response, error) {
 	denial, err := q.holdForApproval("")
 	if err != nil || q.att.Awaits == nil {
@@ -352,7 +371,8 @@ func (q *Inquiry) Hold(ctx context.Context) (Response, error) {
 	return q.storeAndDeliver(ctx, denial)
 }
 
-// storeAndDeliver records the denial of a call that no integration repeats by its id.
+// storeAndDeliver stores a denial, submits it to the region, and returns the final response. It is for calls that no
+// integration retries by ID, such as a memory.
 func (q *Inquiry) storeAndDeliver(ctx context.Context, denial Response) (Response, error) {
 	if err := q.gate.recorder.Store(ctx, q.att, effect.Deny); err != nil {
 		return denial, err
@@ -363,7 +383,7 @@ func (q *Inquiry) storeAndDeliver(ctx context.Context, denial Response) (Respons
 	return denial, nil
 }
 
-// Withdraw ends the request and the approval of a call, if it can have any.
+// Withdraw ends the call's request and its approval, if the call can have any.
 func (q *Inquiry) Withdraw(ctx context.Context) error {
 	if !q.att.Ruling.MayNeedApproval() {
 		return nil
@@ -376,20 +396,21 @@ func (q *Inquiry) Withdraw(ctx context.Context) error {
 	return q.gate.requests.Withdraw(ctx, q.request)
 }
 
-// endPendingRequest withdraws the request of a call that runs without its approval, so that nobody approves a second run.
+// endPendingRequest ends the pending request of a call that runs without that approval, so that nobody approves a
+// second run.
 func (q *Inquiry) endPendingRequest(ctx context.Context) {
 	if q.regionRequest.State == outcome.RequestPending {
 		_ = q.gate.requests.EndRequest(ctx, q.request) // it expires in any case
 	}
 }
 
-// breakerWaitKey names the stored time at which a call last began to wait for the circuit breaker.
+// breakerWaitKey is the store key of the time at which the circuit breaker last held a call.
 const breakerWaitKey = "breaker wait"
 
-// EndBreakerWait takes the place of [Inquiry.Resolve] for a call that no rule holds. That call may have asked for an
-// approval while the circuit breaker was open, and nobody should approve a second run.
+// EndBreakerWait replaces [Inquiry.Resolve] for a call that no rule holds. If the call requested approval while the
+// circuit breaker was open, it ends that request, so that nobody approves a second run.
 func (q *Inquiry) EndBreakerWait(ctx context.Context) {
-	// Identifying a request is too costly for every call.
+	// Identifying a request is too costly for every call, so do it only if the breaker has held one recently.
 	var last string
 	_ = q.gate.home.Store.View(func(tx *store.Tx) { // after an error, the attempt fails later
 		last = tx.Response(breakerWaitKey).Summary

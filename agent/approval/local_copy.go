@@ -19,18 +19,19 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A workstation has a file with the unmasked arguments of each request, for its user to read. The file says nothing
-// about an approval. An agent may find a way to write it, so it is checked against the call's id.
+// A local copy lets the user read the unmasked arguments of a request. It grants nothing. An agent may have edited it,
+// so it is verified against the call ID.
 
-// PendingMax is the most copies in a home. The oldest one makes room, and returns when its call is repeated.
+// PendingMax is the maximum number of local copies in a home. The oldest one is evicted, and is written again when its
+// call is retried.
 const PendingMax = 256
 
 const dirWaiting = "waiting"
 
 var (
-	// ErrNotPending means that no call with that id waits on this machine.
+	// ErrNotPending means that this machine has no local copy with that ID.
 	ErrNotPending = errors.New("no pending approval")
-	// ErrChanged indicates a copy that does not match its id. A person would read one call and approve another.
+	// ErrChanged indicates a copy that does not match its ID. A person would read one call and approve another.
 	ErrChanged = errors.New("was modified after it was denied: do not approve it")
 )
 
@@ -39,7 +40,8 @@ func (m *Manager) PendingPath(id string) string {
 	return m.settings.Path(dirWaiting, wire.ShortID(id)+".json")
 }
 
-// KeepCopy stores a copy of a request, unless there is one. A container stores none, because nobody approves there.
+// KeepCopy stores the local copy of a request, unless a current one exists. A container stores none, because nobody
+// approves calls there.
 func (m *Manager) KeepCopy(req *Request) error {
 	path := m.PendingPath(req.ID)
 	if m.settings.IsStandalone() || (!homefile.Missing(path) && !m.hasStaleCopy(req)) {
@@ -54,8 +56,8 @@ func (m *Manager) KeepCopy(req *Request) error {
 	return homefile.WriteJSON(path, req, false)
 }
 
-// hasStaleCopy reports whether the input is now sent in another form than the copy says, as after a change of settings.
-// An approval of that copy would not bind the call.
+// hasStaleCopy reports whether the region now receives the input in another form than the stored copy says, as after a
+// change of settings. An approval of that copy would not match the call.
 func (m *Manager) hasStaleCopy(req *Request) bool {
 	if !req.Sent.Attached {
 		return false
@@ -65,6 +67,7 @@ func (m *Manager) hasStaleCopy(req *Request) bool {
 	return err == nil && kept.Sent != req.Sent
 }
 
+// digestOrigins returns the keyed digest that ties a request's Origins to its call ID.
 func (m *Manager) digestOrigins(req *Request) string {
 	return m.settings.KeyedDigest("origins", req.Call+req.Origins)
 }
@@ -72,20 +75,20 @@ func (m *Manager) digestOrigins(req *Request) string {
 // DropCopy deletes the copy of a request, if there is one.
 func (m *Manager) DropCopy(req *Request) error { return durable.RemoveIfExists(m.PendingPath(req.ID)) }
 
-// ForgetExpired deletes old copies, which may have secrets or the text of a memory. It ignores errors.
+// ForgetExpired deletes expired copies, which may contain secrets or the text of a memory. It ignores errors.
 func (m *Manager) ForgetExpired() { m.pruneCopies(PendingMax) }
 
-// pruneCopies deletes the expired copies, and all but the newest keep.
+// pruneCopies deletes the expired copies, and the oldest ones until at most keep remain.
 func (m *Manager) pruneCopies(keep int) {
 	all := m.readUnverifiedCopies()
 	for i, req := range all {
 		if len(all)-i > keep || time.Now().After(req.ExpiresAt) {
-			_ = m.DropCopy(req) // the next one tries again
+			_ = m.DropCopy(req) // the next pruning tries again
 		}
 	}
 }
 
-// readUnverifiedCopies returns what the files say, oldest first.
+// readUnverifiedCopies returns all local copies, oldest first, without checking them against their IDs.
 func (m *Manager) readUnverifiedCopies() (all []*Request) {
 	for _, path := range m.settings.Glob(dirWaiting, "*.json") {
 		req := &Request{}
@@ -98,8 +101,8 @@ func (m *Manager) readUnverifiedCopies() (all []*Request) {
 	return all
 }
 
-// PendingCall returns the copy of a request by its short or whole id. It does not say whether the call still waits.
-// The error matches [ErrNotPending] or [ErrChanged].
+// PendingCall returns the verified local copy of a request, by its short or full call ID. The request may have been
+// decided since. The error matches [ErrNotPending] or [ErrChanged].
 func (m *Manager) PendingCall(id string) (*Request, error) {
 	missing := fmt.Errorf("%w with ID %.70q", ErrNotPending, id)
 	if len(id) < wire.ShortIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
@@ -116,12 +119,14 @@ func (m *Manager) PendingCall(id string) (*Request, error) {
 	return req, nil
 }
 
-// PendingCalls returns the copies that match their ids, oldest first.
+// PendingCalls returns the local copies that match their IDs, oldest first.
 func (m *Manager) PendingCalls() []*Request {
-	return slices.DeleteFunc(m.readUnverifiedCopies(), func(req *Request) bool { return m.verifyCopy(req, req.ID) != nil })
+	isModified := func(req *Request) bool { return m.verifyCopy(req, req.ID) != nil }
+	return slices.DeleteFunc(m.readUnverifiedCopies(), isModified)
 }
 
-// verifyCopy completes a request from a file, and returns an error unless it is the call with an id.
+// verifyCopy recomputes the call ID of a request that was read from a file, and returns [ErrChanged] unless it starts
+// with id. It also fills in the request's derived fields.
 func (m *Manager) verifyCopy(req *Request, id string) error {
 	input, err := pci.Parse(req.Text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
 	req.Input = input
@@ -133,7 +138,7 @@ func (m *Manager) verifyCopy(req *Request, id string) error {
 			wire.ShortID(id), ErrChanged, m.PendingPath(id))
 	}
 
-	// The id does not cover these fields.
+	// The call ID does not cover these fields, so an agent could have forged them. Recompute or authenticate each.
 	rule := m.ruleFor(req)
 	req.RealProject = settings.RealProject(req.Dir)
 	req.Rule = rule.Name
@@ -144,7 +149,8 @@ func (m *Manager) verifyCopy(req *Request, id string) error {
 	return nil
 }
 
-// ruleFor returns an active rule that can ask about a request, if possible the one that it names. It may be empty.
+// ruleFor returns an active rule that requires approval for a request's tool and effects, preferably the one that the
+// request names. Otherwise it returns the built-in rule that the request names, or the zero value.
 func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 	policy, _ := m.settings.PolicyOrDefault()
 	rules := policy.Rules
@@ -177,8 +183,8 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 	}
 }
 
-// LogDecision notes in this machine's log that its user has approved or rejected a request in the region. approver is
-// the agent_id that signed, or "" for a withdrawal. The copy of a rejected request is deleted.
+// LogDecision writes to this machine's log that a request was approved or rejected in the region. approver is the
+// agent_id that signed, or "" for a withdrawal. It deletes the local copy of a rejected request.
 func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
 	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call, Approver: approver}
 	if approved {

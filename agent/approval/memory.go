@@ -17,12 +17,13 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// A memory waits for a person as a call does. Its call id is the one that the region derives from the proof.
+// A memory that requires approval is held like a tool call. Its call ID is the one that the region derives from the
+// proof.
 
-// toolMemory names a waiting memory. It is not the name of any tool, because it has a space.
+// toolMemory is the tool name in the request for a memory. No real tool has it, because it contains a space.
 const toolMemory = "store memory"
 
-// heldMemory is the input of a waiting memory.
+// heldMemory is the input in the request for a memory.
 type heldMemory struct {
 	Scope    string    `json:"scope"`
 	Text     string    `json:"text"`
@@ -31,8 +32,8 @@ type heldMemory struct {
 	Until    time.Time `json:"until,omitzero"`
 }
 
-// parseMemory returns the memory of a request, with its salted text. ok is false unless the input shows a memory and
-// nothing else.
+// parseMemory returns the memory that a request is for, and its salted text. ok is false unless the request's input and
+// effects are exactly those of that memory.
 func (m *Manager) parseMemory(req *Request) (held heldMemory, text attachment.Attachment, ok bool) {
 	if req.Tool != toolMemory || json.Unmarshal(req.Text, &held) != nil {
 		return held, text, false
@@ -45,7 +46,7 @@ func (m *Manager) parseMemory(req *Request) (held heldMemory, text attachment.At
 	return held, text, err == nil && input == req.Input && slices.Equal(req.Effects, memory.Effects(held.Scope))
 }
 
-// memoryCallID returns the call id of a waiting memory, or "".
+// memoryCallID returns the call ID of the request for a memory, or "" for any other request.
 func (m *Manager) memoryCallID(req *Request) string {
 	held, text, ok := m.parseMemory(req)
 	if !ok {
@@ -59,23 +60,26 @@ func (m *Manager) memoryCallID(req *Request) string {
 	return action.Call()
 }
 
-// memoryIDLifetime is how long a repeated note gets the same id. It covers a day of waiting and a day of rejection.
+// memoryIDLifetime is how long retries of a note get the same call ID. It covers a day of waiting and a day of
+// rejection.
 const memoryIDLifetime = 48 * time.Hour
 
-// firstAttempt has the parts of a waiting memory's id that would differ with each attempt.
+// firstAttempt holds the inputs of a memory's call ID that would otherwise differ in each attempt.
 type firstAttempt struct{ At, Until time.Time }
 
-// firstAttemptKey names the [firstAttempt] of a memory in the store.
+// firstAttemptKey returns the store key of a memory's [firstAttempt].
 func (m *Manager) firstAttemptKey(agentID string, held heldMemory) string {
-	held.Until = time.Time{} // a command computes it anew
+	held.Until = time.Time{} // each run of a command computes another expiry
 	return m.settings.KeyedDigest("memory", agentID+string(homefile.Marshal(held)))
 }
 
-// MemoryRequest returns the request for a note, and gives the note the request's salt and expiry. It stores nothing.
+// MemoryRequest returns the approval request for a note, and sets the note's salt and expiry to match. It stores
+// nothing.
 func (m *Manager) MemoryRequest(agent, dir string, note *client.Note) (*Request, error) {
 	agentID := m.settings.AgentID(agent)
 	held := heldMemory{Scope: note.Scope, Text: note.Text, Replaces: note.Replaces, Sources: note.Sources}
 
+	// A retry reuses the times of the first attempt, so that it gets the same call ID.
 	var first firstAttempt
 	_ = m.store.View(func(tx *store.Tx) { // without the store, this is a first attempt
 		_ = json.Unmarshal([]byte(tx.Response(m.firstAttemptKey(agentID, held)).Summary), &first)
@@ -110,8 +114,8 @@ func (m *Manager) MemoryRequest(agent, dir string, note *client.Note) (*Request,
 	return req, nil
 }
 
-// SetMemoryPending says whether [Manager.MemoryRequest] returns this request for the same note again. That must end
-// when the note is stored, because the region takes an attachment with one salt only once.
+// SetMemoryPending sets whether [Manager.MemoryRequest] returns this request again for the same note. Clear it once the
+// note is stored, because the region accepts an attachment with the same salt only once.
 func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, isPending bool) error {
 	held, _, _ := m.parseMemory(req)
 
@@ -129,7 +133,7 @@ func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, isPending 
 	})
 }
 
-// DropMemoryRequests deletes the waiting memories with a text.
+// DropMemoryRequests deletes the local copies of the requests for memories with this text.
 func (m *Manager) DropMemoryRequests(text string) (err error) {
 	for _, req := range m.PendingCalls() {
 		if held, _, ok := m.parseMemory(req); ok && held.Text == text {

@@ -22,10 +22,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ReadableMax is the most bytes of a call that a person can be expected to read.
+// ReadableMax is the size limit, in bytes, of a call that a person can be expected to read and approve.
 const ReadableMax = attachment.TextBytesMax
 
-// Manager has the requests and approvals of a home, under one value of its settings. It is safe for concurrent use.
+// Manager manages the requests and approvals of a home. It uses one snapshot of the home's settings, and is safe for
+// concurrent use.
 type Manager struct {
 	settings *settings.Settings
 	store    *store.Store
@@ -39,10 +40,10 @@ func NewManager(home *homedir.Home) *Manager {
 
 // Request is a call that needs a person's approval before it runs.
 type Request struct {
-	ID   string `json:"id"`   // the beginning of Call, for people
-	Call string `json:"call"` // the id that the approver signs; see [Manager.Identify]
+	ID   string `json:"id"`   // prefix of Call, for display
+	Call string `json:"call"` // the call ID, which the approver signs; see [Manager.Identify]
 
-	// Call covers these.
+	// The call ID covers these fields.
 	AgentID      string          `json:"agent_id"`
 	Conversation string          `json:"conversation,omitempty"` // if the application has named it
 	Project      string          `json:"project"`
@@ -57,17 +58,18 @@ type Request struct {
 	Key          string          `json:"key,omitempty"`       // the idempotency key, if the region remembers it
 
 	At        string    `json:"at"`         // time of the first attempt
-	ExpiresAt time.Time `json:"kept_until"` // then a workstation deletes its copy
+	ExpiresAt time.Time `json:"kept_until"` // when the local copy is deleted
 	Rule      string    `json:"rule"`
 	Message   string    `json:"message"` // of the rule
 
 	Sent SentInput `json:"sent,omitzero"`
 
-	// Origins says where the call's targets come from, or is "". The id does not cover it, so a copy has a seal.
+	// Origins says where the call's targets come from, or is "". The call ID does not cover it, so a local copy
+	// authenticates it with a keyed digest.
 	Origins       string `json:"origins,omitempty"`
 	OriginsDigest string `json:"origins_seal,omitempty"`
 
-	// RealProject is where the project of Folder is now, without links. A standing approval is for that.
+	// RealProject is the current path of Dir's project, with symbolic links resolved. Standing approvals use it.
 	RealProject string `json:"real_project,omitempty"`
 
 	shown  attachment.Attachment // what an approver on another machine reads
@@ -105,7 +107,7 @@ func (req *Request) signedArguments() json.RawMessage {
 }
 
 // Fingerprint returns a keyed digest of the unmasked call. It ignores the name of a workstation, which may change while
-// the call waits, and the id of a container, which differs among replicas.
+// the call waits, and the ID of a container, which differs among instances.
 func (m *Manager) Fingerprint(req *Request) [32]byte {
 	_, agent, _ := strings.Cut(req.AgentID, ".")
 	if m.settings.IsStandalone() {
@@ -118,17 +120,20 @@ func (m *Manager) Fingerprint(req *Request) [32]byte {
 	}))
 }
 
-// Identify sets the ids of a request. They are "" if the call is longer than [ReadableMax].
+// Identify computes the call ID of a request, and sets Call and ID. Both are "" if the input is larger than
+// [ReadableMax].
 //
-// The id is the digest of the masked call, so approvers sign what they read. Its salt is the fingerprint, so a call
-// that differs only in a masked value or in its conversation has another id.
+// The call ID is the digest of the masked call, so approvers sign what they read. Its salt is the fingerprint, so a
+// call that differs only in a masked value or in its conversation has another ID.
 func (m *Manager) Identify(req *Request) {
 	req.ID = ""
 	req.Call = ""
 
-	// The digests of a call with a key depend on nothing else, so that the region recognizes it in another context.
 	fingerprint := m.Fingerprint(req)
 	req.seed = fingerprint
+
+	// With an idempotency key, the salts depend on nothing else, so that the region recognizes the call in another
+	// context.
 	if req.Key != "" {
 		req.seed = m.settings.CallSalt([]byte("key " + req.Key))
 	}
@@ -148,6 +153,8 @@ func (m *Manager) Identify(req *Request) {
 	if err != nil {
 		return
 	}
+
+	// For a memory, the region derives the call ID from the proof, so use the same one.
 	if call := m.memoryCallID(req); call != "" {
 		pci.DecodeHex(digest.SHA256[:], call)
 	}
@@ -157,7 +164,8 @@ func (m *Manager) Identify(req *Request) {
 	req.ID = wire.ShortID(req.Call)
 }
 
-// Step returns the step that puts an identified request into the region's inbox. data is that of the call's first step.
+// Step returns the step that submits an identified request to the region's inbox. data belongs to the call's first
+// step.
 func (req *Request) Step(data outbox.StepData) store.Step {
 	req.Bind(&data)
 	data.Request = req.digest.AppendCanonical(nil)

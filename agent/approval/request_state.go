@@ -16,14 +16,14 @@ import (
 
 const regionTimeout = 10 * time.Second
 
-// Note returns what this home has done about a request. It is empty if the store cannot be read.
+// Note returns this home's record of what it has done about a request. It is empty if the store cannot be read.
 func (m *Manager) Note(req *Request) (note store.RequestNote) {
 	_ = m.store.View(func(tx *store.Tx) { note = tx.RequestNote(req.Call) })
 	return note
 }
 
-// State returns a request as the region has it, and adds no entry. The result is empty if the call must ask, or ask
-// again. An error means that the region has not answered.
+// State reads a request from the region, without adding a ledger entry. The result is empty if the call has no request,
+// and must make one. An error means that the state is unknown.
 func (m *Manager) State(ctx context.Context, req *Request) (wire.Request, error) {
 	ctx, cancel := context.WithTimeout(ctx, regionTimeout)
 	defer cancel()
@@ -45,7 +45,8 @@ func (m *Manager) State(ctx context.Context, req *Request) (wire.Request, error)
 	return *found, nil
 }
 
-// CountPending returns how many calls of this workstation wait for a person. Without the region, every copy counts.
+// CountPending returns the number of this workstation's calls that are pending approval. If the region does not
+// respond, all remaining local copies count as pending.
 func (m *Manager) CountPending(ctx context.Context) (count int) {
 	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
 	defer cancel()
@@ -63,8 +64,8 @@ func (m *Manager) CountPending(ctx context.Context) (count int) {
 	return count
 }
 
-// Withdraw ends a request and its approval, with the agent's key. If the call is repeated, it asks again. After an
-// error, the request's note has Withdrawn, and the caller must try again before it uses an approval.
+// Withdraw ends a request and its approval, with the agent's key. A retry of the call then makes a new request. If it
+// fails, it sets Withdrawn in the request's note, and the caller must try again before it uses an approval.
 func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 	state, err := m.State(ctx, req)
 	if state.State == outcome.RequestPending || state.State == outcome.RequestApproved {
@@ -75,7 +76,7 @@ func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 		err = fmt.Errorf("call %s has not been withdrawn in the region yet: %w", req.ID, err)
 	}
 
-	// The region may have used up the time.
+	// The note must be stored even if waiting for the region has used up the timeout.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), StandingTimeout)
 	defer cancel()
 
@@ -87,13 +88,15 @@ func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 	}))
 }
 
-// EndRequest takes a request out of the inbox, although nobody is against its call.
+// EndRequest removes a request that is no longer needed from the region's inbox, and deletes its local copy. Unlike
+// [Manager.Withdraw], it logs no denial.
 func (m *Manager) EndRequest(ctx context.Context, req *Request) error {
 	return errors.Join(m.endApproval(ctx, req.AgentID, req.Call), m.DropCopy(req))
 }
 
-// loadAgentKey returns the key of an agent whose id may be from a file.
+// loadAgentKey returns an agent's private key.
 func (m *Manager) loadAgentKey(agentID string) (*pci.PrivateKey, error) {
+	// The ID may come from a file that an agent wrote, and must not name a key outside the key directory.
 	if !filepath.IsLocal(agentID) || filepath.Base(agentID) != agentID {
 		return nil, fmt.Errorf("agent %.40q not found on this machine", agentID)
 	}

@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// A call that two integrations see needs one approval, and counts once toward a limit. An agent may find a way to write
-// the store, so only the region can show that the first integration has used an approval or a limit.
+// A call that two integrations see needs one approval, and counts once toward a limit. The second integration finds the
+// first one's pending call in the store. An agent may have forged that, so the region must confirm it.
 
-// shareFirstDecision reports whether the region shows that the first integration has submitted this call ahead, with all
-// that the second one needs, and that the call still runs.
+// shareFirstDecision lets the attempt run under the receipt that another integration got for the same call, and reports
+// whether it can. That receipt must cover every rule that applies here, and the call must still be running.
 func (q *Inquiry) shareFirstDecision(ctx context.Context) bool {
 	gate := q.gate
 	att := q.att
@@ -24,9 +24,13 @@ func (q *Inquiry) shareFirstDecision(ctx context.Context) bool {
 		return false
 	}
 
-	// The name of the session proves what the store says about the first integration.
 	request, isSame := gate.rebuildFirstRequest(first, att.Call)
-	if !isSame || !strings.HasPrefix(first.Session, gate.home.Outbox().SessionPrefix(gate.sessionPurpose(first, request))) {
+	if !isSame {
+		return false
+	}
+
+	// The session ID contains a keyed digest of the call, so it authenticates what the store says about it.
+	if !strings.HasPrefix(first.Session, gate.home.Outbox().SessionPrefix(gate.sessionPurpose(first, request))) {
 		return false
 	}
 	if !wasCheckedFor(first, att.Ruling) {
@@ -48,7 +52,9 @@ func (q *Inquiry) shareFirstDecision(ctx context.Context) bool {
 	return true
 }
 
-// rebuildFirstRequest returns the request that the first integration must have made, if its call is the second one's.
+// rebuildFirstRequest returns the request that the first integration must have made if it saw the same call. isSame is
+// false if the IDs, the tool or the input show that it did not. The input and the context come from call, so that the
+// request's digest changes if they differ.
 func (g *Gate) rebuildFirstRequest(first *record.Pending, call *policy.Call) (_ *Request, isSame bool) {
 	request := &Request{}
 	if json.Unmarshal(first.Request, request) != nil || first.IsForAnother(call) {
@@ -68,16 +74,19 @@ func (g *Gate) rebuildFirstRequest(first *record.Pending, call *policy.Call) (_ 
 		return request, sameID && call.HasTool(request.Tool)
 	}
 
-	// The gateway had the input as the model wrote it.
+	// The gateway saw the input as the model wrote it, which a CLI or an SDK may have changed since.
 	written, err := policy.ParseInput(request.Text)
 	if err != nil {
 		return nil, false
 	}
 	request.Input = written
+
+	// An SDK has its own call IDs.
 	return request, (sameID || call.FromSDK()) && g.recorder.MatchesWritten(call, request.Tool, written)
 }
 
-// wasCheckedFor reports whether a call was submitted ahead for all rules and amounts of another ruling.
+// wasCheckedFor reports whether the first integration submitted its call under every rule of ruling that the region
+// must check, and with the same amounts.
 func wasCheckedFor(first *record.Pending, ruling *policy.Ruling) bool {
 	return !slices.ContainsFunc(ruling.RegionalRules(), func(rule *effect.Rule) bool {
 		sum := rule.Above.Sum
@@ -85,7 +94,8 @@ func wasCheckedFor(first *record.Pending, ruling *policy.Ruling) bool {
 	})
 }
 
-// isCoveredBySharedApproval reports whether an approval that the first integration has used for a request covers an attempt too.
+// isCoveredBySharedApproval reports whether the approval that the first integration used also covers this attempt. It
+// must be the signed approval of request, or the standing approval that this attempt needs.
 func (q *Inquiry) isCoveredBySharedApproval(approvalID string, request *Request) bool {
 	q.gate.requests.Identify(request)
 	if approvalID != "" && approvalID == request.Call {
@@ -96,18 +106,21 @@ func (q *Inquiry) isCoveredBySharedApproval(approvalID string, request *Request)
 	return err == nil && approvalID == standing.ID && q.isCoveredBy(standing)
 }
 
-// isCoveredByRequest reports whether a call that a person approved at the first integration has all that a rule is against at
-// the second.
+// isCoveredByRequest reports whether the request that a person approved at the first integration also covers the call
+// as this integration sees it: its directory, its tool version and its effects.
 func (q *Inquiry) isCoveredByRequest(approved *Request) bool {
-	// A proxy does not know the folder, and a hook does not know the tool's definition.
+	// A proxy does not know the working directory.
 	if q.att.Call.Event != policy.EventMCP && !q.att.Call.IgnoresDir() && approved.Dir != q.att.Call.Dir {
 		return false
 	}
+
+	// A hook does not know the tool's definition, so its version covers only the declaration.
 	atHook := q.gate.rules.Evaluator.Declare(&policy.Call{Tool: approved.Tool})
 	if approved.ToolVersion != q.att.Call.ToolVersion() && approved.ToolVersion != atHook.ToolVersion() {
 		return false
 	}
 
+	// This integration may find effects that the approver did not see. None of them may require approval.
 	unseenEffects := slices.DeleteFunc(slices.Clone(q.att.Ruling.Effects), func(e effect.Effect) bool {
 		return slices.Contains(approved.Effects, e)
 	})

@@ -6,28 +6,16 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/outbox"
-	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// sharedTTL is how long after its use an approval lets the call pass a second integration. The CLI may ask a question
-// of its own in between.
+// sharedTTL is how long a second integration can share the first one's receipt. The agent CLI may prompt the user in
+// between.
 const sharedTTL = 10 * time.Minute
 
-// ForgetStanding deletes the file of a standing approval that the region no longer has, so that no call tries it again.
-func (m *Manager) ForgetStanding(id, agentID string) {
-	_ = durable.RemoveIfExists(m.StandingPath(id, agentID)) // the next call tries again
-}
-
-// HasStanding reports whether the files say that an agent has a standing approval.
-func (m *Manager) HasStanding(id, agentID string) bool {
-	return !homefile.Missing(m.StandingPath(id, agentID))
-}
-
-// IsCallRunning reports whether the region shows that it has just accepted the call in a session, which still runs. Unless id
-// is "", the call must have used that approval.
+// IsCallRunning reports whether the region confirms that a session's call was accepted within [sharedTTL], and has no
+// result yet. Unless approvalID is "", the call must also hold that approval. Any error counts as false.
 func (m *Manager) IsCallRunning(ctx context.Context, approvalID, sessionID string) bool {
 	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
 	defer cancel()
@@ -39,7 +27,8 @@ func (m *Manager) IsCallRunning(ctx context.Context, approvalID, sessionID strin
 		return false
 	}
 
-	// A session has log time. While that is ahead, the session would never look old.
+	// Opened is in log time. While that is ahead of the clock, the session would never look old, so use the clock time
+	// of its last entry.
 	began := session.Opened
 	if time.Until(began.Time()) > sharedTTL {
 		last, err := region.Entry(ctx, strconv.FormatInt(session.Last.Index, 10), "")
@@ -63,9 +52,13 @@ func (m *Manager) IsCallRunning(ctx context.Context, approvalID, sessionID strin
 		if signed.Call != approvalID {
 			return false
 		}
+
+		// If another entry has spent a single-use approval, sharing it would run the call a second time.
 		if signed.Once {
 			return signed.Spent != nil && *signed.Spent == session.Last.Index
 		}
+
+		// A reusable approval is spent only when it is ended. A standing one does not expire.
 		isStanding := signed.Rule != ""
 		return signed.Spent == nil && (isStanding || time.Now().UnixMilli() < int64(signed.Until))
 	})

@@ -16,17 +16,21 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A workstation records most calls after they have run. But only the region can use up an approval or a limit for all
-// instances together, and a container may vanish with its outbox. So the first step of such a call is submitted ahead,
-// in a session of its own, and the call runs only with that step's receipt. If the receipt is lost, the call does not
-// run, although the region may have counted it.
+// This file stops a double payment. A workstation records most calls after they have run. But only the region can spend
+// an approval or a limit for all instances together, and a container may vanish with its outbox. So the first step of
+// such a call is submitted ahead, in a session of its own, and the call runs only with that step's receipt. If the
+// receipt is lost, the call does not run, although the region may have counted it.
 
-// ruleUnconfirmed takes the place of a rule's name if a container's call is denied for lack of a receipt.
+// ruleUnconfirmed is recorded as the rule's name if a call that must be written ahead is denied for lack of a receipt.
 const ruleUnconfirmed = "unconfirmed"
 
-// submitAhead submits the first step of a call, with the id and the kind of an approval or with neither. If the region
-// accepts it, the pending call is [record.Pending.InLedger]. If the region does not decide, q.silence says why.
+// submitAhead submits the call's first step before the call runs, and returns the region's decision. approvalID and
+// kind name the approval to spend, or are both "".
+//
+// The call may run only if [record.Pending.InLedger] is true afterward. If the region does not decide, submitAhead sets
+// q.regionErr.
 func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) store.Proof {
+	// Note which rules the region checks, for a second integration; see [wasCheckedFor].
 	pending := q.att.Pending
 	pending.Checked = nil
 	for _, rule := range q.att.Ruling.RegionalRules() {
@@ -35,6 +39,8 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 
 	step := pending.Data
 	step.Approval = approvalID
+
+	// The region compares the step's digests with those of the signed approval, or of an earlier call with its key.
 	if kind == outcome.ApprovalSigned || q.request.Key != "" {
 		q.request.Bind(&step)
 	}
@@ -43,7 +49,8 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		q.gate.flushResults(ctx)
 	}
 
-	proof, err := q.gate.home.Outbox().SubmitStep(ctx, q.gate.sessionPurpose(pending, q.request), pending.Agent, step.Step())
+	purpose := q.gate.sessionPurpose(pending, q.request)
+	proof, err := q.gate.home.Outbox().SubmitStep(ctx, purpose, pending.Agent, step.Step())
 	if err != nil {
 		q.regionErr = err
 		q.inDoubtSession = proof.Session
@@ -55,14 +62,15 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		return proof
 	}
 
-	// That the region accepted the step says only that its own rules allow the call.
+	// Acceptance shows only that the region's own rules allow the call. The receipt must also confirm the approval.
 	if proof.Ruling.Approval != kind {
 		q.att.Refused = true
 		q.att.AbandonSession(pending.Agent, proof.Session)
 		return proof
 	}
 
-	// A second integration has the same input, unless the first one is the gateway.
+	// Store the request for a second integration. That has the same input, so keep the text only at the gateway, which
+	// sees the input as the model wrote it.
 	request := *q.request
 	if q.att.Call.Event != policy.EventGateway {
 		request.Text = nil
@@ -95,8 +103,9 @@ func (g *Gate) flushResults(ctx context.Context) {
 	_, _ = g.home.Outbox().Flush(ctx) // the region reports units that are still reserved
 }
 
-// sessionPurpose returns the part of a session's name that says which call was submitted ahead, and under which rules.
-// A second integration computes it anew, so a forged pending call names no session that the region has.
+// sessionPurpose returns the part of a session ID that identifies the call that was submitted ahead, with its rules and
+// amounts. It is a keyed digest that a second integration recomputes, so a forged pending call matches no session in
+// the region.
 func (g *Gate) sessionPurpose(pending *record.Pending, request *Request) string {
 	const digits = 24
 	data := &pending.Data
@@ -104,7 +113,7 @@ func (g *Gate) sessionPurpose(pending *record.Pending, request *Request) string 
 	return "ahead-" + g.home.KeyedDigest("purpose", string(homefile.Marshal(facts))+fmt.Sprint(data.Amounts))[:digits]
 }
 
-// lacksApproval reports whether the region has refused a step that it would accept with a new approval.
+// lacksApproval reports whether the region has rejected a step that it would accept with a new approval.
 func lacksApproval(proof *store.Proof) bool {
 	switch proof.Reason {
 	case outcome.ReasonApprovalNeeded, outcome.ReasonApprovalUnknown, outcome.ReasonApprovalExpired,
@@ -114,12 +123,14 @@ func lacksApproval(proof *store.Proof) bool {
 	return false
 }
 
-// submitWithoutApproval lets the region decide about a call that this machine's rules allow. If settled is false, a rule asks: the
-// call is above a limit, or the region has a rule that this machine lacks.
-func (q *Inquiry) submitWithoutApproval(ctx context.Context) (_ Response, settled bool) {
+// submitWithoutApproval lets the region decide a call that this machine's rules allow. If isDecided is false, the call
+// requires approval after all, and its ruling says so: it is over a limit or a repeat, or the region has a rule that
+// this machine lacks.
+func (q *Inquiry) submitWithoutApproval(ctx context.Context) (_ Response, isDecided bool) {
 	limits := q.att.Ruling.Limits()
+	// Each submission adds a ledger entry, so don't submit a call that the region would only hold again.
 	if len(limits) > 0 && q.isKnownOverLimit() {
-		q.holdForLimit(limits)
+		q.overruleForLimit(limits)
 		return Response{}, false
 	}
 
@@ -146,14 +157,17 @@ func (q *Inquiry) submitWithoutApproval(ctx context.Context) (_ Response, settle
 	return q.denyRejectedStep(&proof), true
 }
 
-// holdForLimit overrules a call that [Inquiry.isKnownOverLimit], with the limit that its request names.
-func (q *Inquiry) holdForLimit(limits []*effect.Rule) {
+// overruleForLimit changes the ruling of a call that is known to be over a limit, so that it requires approval. The
+// ruling names the repeat rule, or else the limit in the call's request, or else the first limit.
+func (q *Inquiry) overruleForLimit(limits []*effect.Rule) {
 	if repeat := q.att.Ruling.Repeat; repeat != nil && q.regionRequest.Repeats != 0 {
 		q.att.Overrule(effect.Ask, repeat.Name, "")
 		return
 	}
 
-	named := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return slices.Contains(q.regionRequest.Rules, rule.Name) })
+	named := slices.IndexFunc(limits, func(rule *effect.Rule) bool {
+		return slices.Contains(q.regionRequest.Rules, rule.Name)
+	})
 	if rule := limits[max(named, 0)]; rule.Above.IsSet() {
 		q.att.Overrule(effect.Ask, rule.Name, "The agent has reached its limit.")
 	} else {
@@ -161,18 +175,19 @@ func (q *Inquiry) holdForLimit(limits []*effect.Rule) {
 	}
 }
 
-// isKnownOverLimit reports whether a call under a limit is a matter for a person already. Otherwise it must be
-// submitted, which adds an entry. So a waiting call is submitted again only when a new period has begun.
+// isKnownOverLimit reports whether the call's request already shows that the call requires approval because of a limit.
+// If not, only submitting the call can tell.
 func (q *Inquiry) isKnownOverLimit() bool {
 	if q.regionRequest.State == outcome.RequestApproved || q.regionRequest.State == outcome.RequestRejected {
 		return true
 	}
 
-	// A request names no rule if it was made only because the region did not answer.
+	// There is no request, or it names no rule because it was made only when the region did not respond.
 	if len(q.regionRequest.Rules) == 0 && !q.note.Queued {
 		return false
 	}
 
+	// A limit resets with each period, so the last result holds only until one of those periods ends.
 	lastTryMillis := max(int64(q.regionRequest.Asked), q.note.At.UnixMilli())
 	return !slices.ContainsFunc(q.att.Ruling.Limits(), func(rule *effect.Rule) bool {
 		if !requiresApproval(rule) || !rule.Above.IsSet() {
@@ -183,8 +198,9 @@ func (q *Inquiry) isKnownOverLimit() bool {
 	})
 }
 
-// decideLimitsOffline is [Inquiry.submitWithoutApproval] on a workstation whose region does not answer. The strictest rule then applies.
-func (q *Inquiry) decideLimitsOffline() (_ Response, settled bool) {
+// decideLimitsOffline decides a call that has limits when the region does not respond. It assumes that they are
+// exceeded: the call is denied if one of their rules denies, and otherwise requires approval (isDecided is false).
+func (q *Inquiry) decideLimitsOffline() (_ Response, isDecided bool) {
 	const remark = "Only the region can determine whether the call is within this rule's limit."
 
 	limits := q.att.Ruling.Limits()
@@ -200,12 +216,12 @@ func (q *Inquiry) decideLimitsOffline() (_ Response, settled bool) {
 	return denial, true
 }
 
-// approvalInDoubt is for an approved call whose receipt is lost.
+// approvalInDoubt is the explanation for an approved call whose receipt is lost.
 const approvalInDoubt = "This call was approved, but the region did not confirm that the approval was used. " +
 	"If the region has already consumed it, the call requires a new approval."
 
-// denyUnconfirmed denies a call that must be written ahead, because of q.silence. It files no request: that would wait
-// in an outbox which may vanish, while the application waits for a decision.
+// denyUnconfirmed denies a call that must be written ahead, but has no receipt because of q.regionErr. It creates no
+// approval request, which would stay in an outbox that may vanish while the application waits for a decision.
 func (q *Inquiry) denyUnconfirmed() Response {
 	remark := "Calls from a container run only after the region has recorded them."
 	if q.att.Ruling.ClearedByTime {
@@ -214,6 +230,7 @@ func (q *Inquiry) denyUnconfirmed() Response {
 		remark = "Calls with an idempotency key run only after the region has recorded them."
 	}
 
+	// The region may still commit a step that was submitted, so the denial must go into the same session.
 	if q.inDoubtSession != "" {
 		q.att.DenyInDoubt(q.inDoubtSession, ruleUnconfirmed, remark)
 	} else {
@@ -231,7 +248,7 @@ func (q *Inquiry) denyUnconfirmed() Response {
 	return Response{Verdict: effect.Deny, Reason: reason + " " + q.explainRegionErr(), Retryable: true}
 }
 
-// denyRejectedStep denies a call whose step the region has refused. The entry of that refusal is its record.
+// denyRejectedStep denies a call whose step the region has rejected. That step's ledger entry is the call's record.
 func (q *Inquiry) denyRejectedStep(proof *store.Proof) Response {
 	rule := proof.Reason
 	if proof.Ruling.Verdict == effect.Deny {
@@ -244,7 +261,7 @@ func (q *Inquiry) denyRejectedStep(proof *store.Proof) Response {
 	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason()}
 }
 
-// explainRejectedStep says in a sentence why the region has refused a step.
+// explainRejectedStep returns a sentence that says why the region has rejected a step.
 func explainRejectedStep(proof *store.Proof) string {
 	if excess := proof.Ruling.Above; excess != nil {
 		return "The call exceeds the limit: " + excess.String() + "."

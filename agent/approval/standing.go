@@ -20,19 +20,21 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A standing approval is in the region, like that of a call, and the region checks each use. Its id is a keyed digest
-// of the project and the rule, which the hook computes anew for each call. The file in the home grants nothing. It has
-// the project's path for the list, and saves a request to the region before every other question.
+// The region stores a standing approval, and checks each use. Its ID is a keyed digest of the project and the rule,
+// which is recomputed for each call. The file in the home directory grants nothing. It provides the project's path for
+// listings, and saves a request to the region for calls that have no standing approval.
 
 const dirStanding = "standing"
 
-// StandingIDDigits is the length of the short id of a standing approval.
+// StandingIDDigits is the length of the short ID of a standing approval.
 const StandingIDDigits = 12
 
-// StandingTimeout limits the use of a standing approval, so that time is left to ask a person instead.
+// StandingTimeout limits the time for using a standing approval, so that enough is left to prompt a person instead.
+// Other brief requests to the region use it too.
 const StandingTimeout = 3 * time.Second
 
-// StandingApproval is a person's approval of all calls in one project that only one rule asks about.
+// StandingApproval is a person's approval of all calls in one project for which one rule, and no other, requires
+// approval.
 type StandingApproval struct {
 	ID      string `json:"id"`
 	Rule    string `json:"rule"`
@@ -46,9 +48,9 @@ type StandingApproval struct {
 	Match effect.Match `json:"-"` // of the rule
 }
 
-// NewStanding describes the standing approval of a rule in a project, whose path must have no links. A tool with a
-// declaration or a definition needs one of its own, for its [Request.ToolVersion]. With "", the approval is for
-// all other tools.
+// NewStanding returns the standing approval that would cover a rule in a project, or an error if there can be none. It
+// grants nothing. The project's path must have no symbolic links. A tool with a declaration or a definition needs its
+// own approval, for its [Request.ToolVersion]. If toolVersion is "", the approval is for all other tools.
 func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingApproval, error) {
 	policy, _ := m.settings.PolicyOrDefault()
 	i := slices.IndexFunc(policy.Rules, func(r effect.Rule) bool { return r.Name == rule && r.Decision == effect.Ask })
@@ -56,6 +58,7 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, fmt.Errorf("%.60q is not a pending approval or a rule that requires approval: "+
 			"use the ID or rule name from the approval request", rule)
 	}
+
 	askRule := policy.Rules[i]
 	if team := askRule.ApproverTeam(); team != "" {
 		return nil, fmt.Errorf("rule %s requires a signature from team %s for each call: approve without --always",
@@ -71,7 +74,8 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 			"approve it without --always")
 	}
 
-	var stat unix.Stat_t // its inode changes if another folder is moved to the path
+	// The ID covers the inode, so that it changes if another directory is moved to the same path.
+	var stat unix.Stat_t
 	if project != settings.RealProject(project) || unix.Lstat(project, &stat) != nil {
 		return nil, errors.New("the project directory was moved or deleted")
 	}
@@ -92,8 +96,18 @@ func (m *Manager) StandingPath(id, agentID string) string {
 	return m.settings.Path(dirStanding, id+"-"+homefile.KeyOf(agentID)+".json")
 }
 
-// ApproveStanding calls sign with a grant for each agent that this machine has used, and stores that the region has
-// accepted it.
+// ForgetStanding deletes the file of a standing approval that the region no longer has, so that no call tries it again.
+func (m *Manager) ForgetStanding(id, agentID string) {
+	_ = durable.RemoveIfExists(m.StandingPath(id, agentID)) // the next call tries again
+}
+
+// HasStanding reports whether this machine has the file of an agent's standing approval.
+func (m *Manager) HasStanding(id, agentID string) bool {
+	return !homefile.Missing(m.StandingPath(id, agentID))
+}
+
+// ApproveStanding calls sign to submit a grant for each agent that has a key on this machine. It writes the approval's
+// file for each grant that succeeds, and returns the errors of the others.
 func (m *Manager) ApproveStanding(
 	standing *StandingApproval, sign func(client.Grant) (approver string, err error),
 ) (failed error) {
@@ -116,8 +130,8 @@ func (m *Manager) ApproveStanding(
 	return failed
 }
 
-// StandingApprovals returns the standing approvals of this machine's agents. It asks the region, because an agent can
-// hide a file.
+// StandingApprovals returns the active standing approvals of this machine's agents. It reads them from the region,
+// because an agent could hide a file.
 func (m *Manager) StandingApprovals(ctx context.Context) ([]StandingApproval, error) {
 	ctx, cancel := context.WithTimeout(ctx, regionTimeout)
 	defer cancel()
@@ -159,24 +173,26 @@ func (m *Manager) StandingApprovals(ctx context.Context) ([]StandingApproval, er
 	}
 }
 
-// projectOfStanding returns the project in the file of a standing approval, if the approval is really for it.
+// projectOfStanding returns the project path from the file of a standing approval. It returns "" unless that path
+// yields the approval's ID, because an agent could have edited the file.
 func (m *Manager) projectOfStanding(signed *wire.Approval) string {
 	var stored StandingApproval
-	_, _ = homefile.ReadIfWhole(m.StandingPath(signed.Call, signed.AgentID), &stored) // the id shows whether it is right
+	_, _ = homefile.ReadIfWhole(m.StandingPath(signed.Call, signed.AgentID), &stored) // verified below
 	if s, err := m.NewStanding(signed.Rule, stored.Project, stored.ToolVersion); err != nil || s.ID != signed.Call {
 		return ""
 	}
 	return stored.Project
 }
 
-// EndStanding ends a standing approval for all agents. Their keys sign, so no passphrase is needed. If the region does
-// not answer, the hook no longer uses the approval, but the region still has it.
+// EndStanding ends, for all agents, the standing approvals whose IDs start with id. The agents' keys sign, so no
+// passphrase is needed.
 func (m *Manager) EndStanding(ctx context.Context, id string) (err error) {
 	notFound := fmt.Errorf("standing approval %.70q not found: run `bizra approve --always` to list them", id)
 	if len(id) < StandingIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
 		return notFound
 	}
 
+	// Delete the files first, so that this machine stops using the approval even if the region does not respond.
 	for _, path := range m.settings.Glob(dirStanding, id+"*") {
 		err = errors.Join(err, durable.RemoveIfExists(path))
 	}

@@ -8,22 +8,23 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// neededStanding describes the standing approval that the call needs.
+// neededStanding returns the standing approval that the call would need, whether or not it has been granted.
 func (q *Inquiry) neededStanding() (*StandingApproval, error) {
 	call := q.att.Call
 	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Dir), call.ToolVersion())
 }
 
-// isCoveredBy reports whether a standing approval is for the call.
+// isCoveredBy reports whether the call stays within the rule and the project of a standing approval.
 func (q *Inquiry) isCoveredBy(standing *StandingApproval) bool {
 	rules := q.gate.rules
 	scope := policy.Scope{Rule: standing.Rule, Match: standing.Match, Project: standing.Project}
 	return rules.Evaluator.Covers(scope, q.att.Call, rules.FactsOf(q.att.Call))
 }
 
-// useStanding submits a call under its standing approval, if it has one, and reports whether the region accepted that.
+// useStanding submits the call under its standing approval, if it has one, and reports whether the region accepted it.
 func (q *Inquiry) useStanding(ctx context.Context) bool {
-	// If the region knows of a second rule, it would refuse each attempt of the waiting call, with an entry.
+	// A standing approval covers only one rule. If the request names a second one, the region would reject each attempt
+	// of the held call, and add an entry each time.
 	if q.regionErr != nil || len(q.regionRequest.Rules) > 1 || q.att.Call.CheckOnly {
 		return false
 	}
@@ -36,6 +37,8 @@ func (q *Inquiry) useStanding(ctx context.Context) bool {
 	defer cancel()
 
 	proof := q.submitAhead(ctx, standing.ID, outcome.ApprovalStanding)
+
+	// An approval that merely does not cover this call is still active, so its file stays.
 	if lacksApproval(&proof) && proof.Reason != outcome.ReasonApprovalDiffers {
 		q.gate.requests.ForgetStanding(standing.ID, q.att.Pending.Agent)
 	}
@@ -44,13 +47,13 @@ func (q *Inquiry) useStanding(ctx context.Context) bool {
 	}
 
 	q.att.Line.Standing = true
-	q.att.Pending.Noisy = nil // nobody has seen these targets
+	q.att.Pending.Noisy = nil // no person has reviewed these targets
 	q.endPendingRequest(ctx)
 	return true
 }
 
-// standingHint returns a sentence for a question, if a standing approval could have prevented it. waiting is the call's
-// id, if it waits.
+// standingHint returns advice to grant a standing approval, if one would have covered the call, and otherwise "".
+// requestName is "" unless the call has a request in the region.
 func (q *Inquiry) standingHint(requestName string) string {
 	standing, err := q.neededStanding()
 	if err != nil || !q.gate.home.Protected() {
@@ -60,7 +63,7 @@ func (q *Inquiry) standingHint(requestName string) string {
 		return ""
 	}
 
-	// An approval for one version of a tool needs a waiting call, which names that version.
+	// An approval for one version of a tool needs a request, which identifies that version.
 	switch {
 	case standing.ToolVersion == "":
 		return "To always allow calls like this in this project, " +
