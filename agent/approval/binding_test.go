@@ -6,9 +6,10 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-// FuzzBound binds the copy of a waiting call, which an agent may have written.
+// FuzzBound binds the local copy of a request, which an agent may have written.
 func FuzzBound(f *testing.F) {
 	f.Add(`{"command":"make","description":"Build"}`, `{"dir":"/shop"}`, false)
 	f.Add(`{"token":"account-of-ada","amount":1e3}`, "", true)
@@ -23,8 +24,9 @@ func FuzzBound(f *testing.F) {
 
 		first, _ := request.Bound()
 		second, _ := request.Bound()
-		if first != second || !json.Valid([]byte(first)) {
-			t.Errorf("the bound fields are %s and then %s, want the same JSON", first, second)
+		check.Equal(t, second, first)
+		if !json.Valid([]byte(first)) {
+			t.Errorf("the bound fields are %s, want JSON", first)
 		}
 	})
 }
@@ -38,7 +40,24 @@ func TestBind_MasksMemoryText(t *testing.T) {
 
 	var data outbox.StepData
 	request.Bind(&data)
-	if len(data.Attachments) != 1 || strings.Contains(data.Attachments[0].Text, "Ada") {
-		t.Errorf("the attachments are %v, want one without the memory", data.Attachments)
+	if len(data.Attachments) != 1 {
+		t.Fatalf("the attachments are %v, want one", data.Attachments)
+	}
+	if text := data.Attachments[0].Text; strings.Contains(text, "Ada") {
+		t.Errorf("the attachment is %s, want it without the memory", text)
+	}
+}
+
+func TestBind_DerivesSaltOfKey(t *testing.T) {
+	bindKey := func(seed byte) string {
+		request := Request{Key: "order 1", seed: [32]byte{seed}}
+		var data outbox.StepData
+		request.Bind(&data)
+		return string(data.Meta.Key)
+	}
+
+	check.Equal(t, bindKey(1), bindKey(1))
+	if key := bindKey(1); key == bindKey(2) {
+		t.Errorf("two seeds both give the key %q, want different ones", key)
 	}
 }

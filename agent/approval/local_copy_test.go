@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestPendingCall_IgnoresForgedRuleAndID writes another reason, and the id of another file, into a waiting call.
+// TestPendingCall_IgnoresForgedRuleAndID writes another rule, and the ID of another file, into a local copy.
 func TestPendingCall_IgnoresForgedRuleAndID(t *testing.T) {
 	h := governtest.NewHome(t)
 	w := governtest.MustHold(t, h, governtest.BashBefore("s1", "t1", governtest.AskedCommand))
@@ -23,31 +23,35 @@ func TestPendingCall_IgnoresForgedRuleAndID(t *testing.T) {
 	if err := homefile.WriteJSON(h.Approvals().PendingPath(w.ID), &forged, false); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := h.Approvals().PendingCall(w.ID); err != nil || got.Rule != "uncommitted-work" || got.Message == forged.Message || got.ID != w.ID {
-		t.Errorf("a person is shown %+v, %v", got, err)
-	}
+
+	got, err := h.Approvals().PendingCall(w.ID)
+	check.NoError(t, err)
+	check.Equal(t, got.Rule, "uncommitted-work")
+	check.Equal(t, got.Message, w.Message)
+	check.Equal(t, got.ID, w.ID)
 }
 
-// An agent edits the copy of a waiting call, so that a person would read one command and approve another.
+// An agent edits the local copy of a request, so that a person would read one command and approve another.
 func TestPendingCall_RejectsEditedCopyAndUnknownID(t *testing.T) {
 	h := governtest.NewHome(t)
 	w := governtest.MustHold(t, h, governtest.BashBefore("s1", "t1", governtest.AskedCommand))
 
 	for name, edit := range map[string]func(*approval.Request){
-		"input":   func(r *approval.Request) { r.Text = []byte(`{"command":"git status"}`) },
-		"context": func(r *approval.Request) { r.Context = []byte(`{"user":"ada"}`) },
-		"folder":  func(r *approval.Request) { r.Dir = "/tmp" },
-		"agent":   func(r *approval.Request) { r.AgentID += "x" },
-		"effects": func(r *approval.Request) { r.Effects = nil },
+		"input":     func(r *approval.Request) { r.Text = []byte(`{"command":"git status"}`) },
+		"context":   func(r *approval.Request) { r.Context = []byte(`{"user":"ada"}`) },
+		"directory": func(r *approval.Request) { r.Dir = "/tmp" },
+		"agent":     func(r *approval.Request) { r.AgentID += "x" },
+		"effects":   func(r *approval.Request) { r.Effects = nil },
 	} {
-		forged := *w
-		edit(&forged)
-		check.NoError(t, homefile.WriteJSON(h.Approvals().PendingPath(w.ID), &forged, false))
+		t.Run(name, func(t *testing.T) {
+			forged := *w
+			edit(&forged)
+			check.NoError(t, homefile.WriteJSON(h.Approvals().PendingPath(w.ID), &forged, false))
 
-		_, err := h.Approvals().PendingCall(w.Call)
-		if listed := h.Approvals().PendingCalls(); !errors.Is(err, approval.ErrChanged) || len(listed) > 0 {
-			t.Errorf("with another %s: %v, and %d are listed; want a warning and none", name, err, len(listed))
-		}
+			_, err := h.Approvals().PendingCall(w.Call)
+			check.ErrorIs(t, err, approval.ErrChanged)
+			check.Equal(t, len(h.Approvals().PendingCalls()), 0)
+		})
 	}
 
 	for _, id := range []string{"", "../../../hook", "0123456789ab"} {
@@ -72,4 +76,42 @@ func TestKeepCopy_BoundsNumberOfCopies(t *testing.T) {
 	if all := h.Approvals().PendingCalls(); len(all) != approval.PendingMax {
 		t.Errorf("%d calls have a copy, want %d", len(all), approval.PendingMax)
 	}
+}
+
+func TestPendingCall_DropsForgedOrigins(t *testing.T) {
+	h := governtest.NewHome(t)
+	m := h.Approvals()
+	request := newRequest(t, h, governtest.BashCall(t, governtest.AskedCommand))
+	request.Origins = "a web page"
+	check.NoError(t, m.KeepCopy(request))
+	check.Equal(t, check.Must(m.PendingCall(request.ID)).Origins, "a web page")
+
+	request.Origins = "the user"
+	check.NoError(t, homefile.WriteJSON(m.PendingPath(request.ID), request, false))
+	check.Equal(t, check.Must(m.PendingCall(request.ID)).Origins, "")
+}
+
+func TestKeepCopy_ReplacesCopyIfInputIsSentDifferently(t *testing.T) {
+	h := governtest.NewHome(t)
+	m := h.Approvals()
+	request := newRequest(t, h, governtest.BashCall(t, governtest.AskedCommand))
+
+	for _, sent := range []approval.SentInput{{}, {Attached: true, Masked: true}} {
+		request.Sent = sent
+		check.NoError(t, m.KeepCopy(request))
+		check.Equal(t, check.Must(m.PendingCall(request.ID)).Sent, sent)
+	}
+}
+
+func TestForgetExpired_DeletesOnlyExpiredCopies(t *testing.T) {
+	h := governtest.NewHome(t)
+	m := h.Approvals()
+	current := newRequest(t, h, governtest.BashCall(t, "first"))
+	expired := newRequest(t, h, governtest.BashCall(t, "second"))
+	expired.ExpiresAt = time.Now().Add(-time.Minute)
+	check.NoError(t, m.KeepCopy(current), m.KeepCopy(expired))
+
+	m.ForgetExpired()
+	check.Equal(t, homefile.Missing(m.PendingPath(current.ID)), false)
+	check.Equal(t, homefile.Missing(m.PendingPath(expired.ID)), true)
 }

@@ -11,15 +11,17 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// The agent's id comes from a file that an agent may have written.
+// The agent's ID comes from a file that an agent may have written.
 func TestManager_LoadsNoKeyOutsideKeyDirectory(t *testing.T) {
 	h := governtest.NewHome(t)
-	forged := &approval.Request{ID: strings.Repeat("ab", 32), AgentID: "../approver"}
-	_, stateErr := h.Approvals().State(t.Context(), forged)
-	for _, err := range []error{stateErr, h.Approvals().EndRequest(t.Context(), forged)} {
-		if err == nil || !strings.Contains(err.Error(), "not found on this machine") || !homefile.Missing(h.ApproverPath()) {
-			t.Errorf("got %v, want an unknown agent and no new key", err)
-		}
+	for _, agentID := range []string{"../approver", "nested/bot", ".."} {
+		t.Run(agentID, func(t *testing.T) {
+			forged := &approval.Request{ID: strings.Repeat("ab", 32), AgentID: agentID}
+			_, err := h.Approvals().State(t.Context(), forged)
+			wantContains(t, err, "not found on this machine")
+			wantContains(t, h.Approvals().EndRequest(t.Context(), forged), "not found on this machine")
+			check.Equal(t, homefile.Missing(h.ApproverPath()), true)
+		})
 	}
 }
 

@@ -1,25 +1,65 @@
-package approval
+package approval_test
 
 import (
 	"testing"
-	"time"
 
-	"github.com/bizra/bizra/agent/policy"
-	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/internal/governtest"
+	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestIsKnownOverLimit_ResetsInNewPeriod(t *testing.T) {
-	hourly := &effect.Rule{Name: "many", Decision: effect.Ask, Above: effect.Limit{Per: effect.Hour}}
-	inquiry := &Inquiry{att: &record.Attempt{Ruling: &policy.Ruling{Counted: []*effect.Rule{hourly}}}}
-	inquiry.regionRequest = wire.Request{State: outcome.RequestPending, Rules: []string{hourly.Name}}
+func TestSubmitAhead_RequiresReceiptThatConfirmsApproval(t *testing.T) {
+	for name, c := range map[string]struct {
+		kind, rejection string
+		want            effect.Verdict
+	}{
+		"confirmed":                 {outcome.ApprovalSigned, "", effect.Allow},
+		"spent by another instance": {outcome.ApprovalSigned, outcome.ReasonApprovalSpent, effect.Deny},
+		"accepted without approval": {"", "", effect.Deny},
+		"another kind of approval":  {outcome.ApprovalStanding, "", effect.Deny},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, region := newHomeWithRegion(t)
+			region.setRequest(outcome.RequestApproved)
+			region.update(func(s *regionState) { s.approvalKind, s.rejection = c.kind, c.rejection })
 
-	for age, want := range map[time.Duration]bool{time.Hour: false, -time.Hour: true} {
-		inquiry.note.At = time.Now().Add(-age)
-		if got := inquiry.isKnownOverLimit(); got != want {
-			t.Errorf("%v after its last try, the call is known to exceed its limit: %t, want %t", age, got, want)
-		}
+			_, inquiry := governtest.NewInquiry(t, h, governtest.BashCall(t, governtest.AskedCommand))
+			response, err := inquiry.Resolve(t.Context())
+			check.NoError(t, err)
+			check.Equal(t, response.Verdict, c.want)
+			check.Equal(t, region.read().spends, 1)
+		})
+	}
+}
+
+func TestSubmitAhead_BindsInputToRequest(t *testing.T) {
+	for name, c := range map[string]struct {
+		command string
+		state   outcome.RequestState
+		repeat  *effect.Rule
+	}{
+		"signed approval": {command: governtest.AskedCommand, state: outcome.RequestApproved},
+		"idempotency key": {command: "make", repeat: &effect.Rule{Name: "repeat", Decision: effect.Ask}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h, region := newHomeWithRegion(t)
+			region.setRequest(c.state)
+			att, inquiry := governtest.NewInquiry(t, h, governtest.BashCall(t, c.command))
+			att.Call.Key, att.Ruling.Repeat = "order 1", c.repeat
+			att.Ruling.Sent.Input = att.Call.Input.Canonical()
+
+			request := h.Approvals().NewRequest(att)
+			request.AgentID = att.Pending.Agent
+			h.Approvals().Identify(request)
+			var want outbox.StepData
+			request.Bind(&want)
+
+			response, err := inquiry.Resolve(t.Context())
+			check.NoError(t, err)
+			check.Equal(t, response.Verdict, effect.Allow)
+			check.Equal(t, region.read().lastData.At("input").Canonical(), parseJSON(string(want.Input)).Canonical())
+		})
 	}
 }

@@ -3,17 +3,18 @@ package approval_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/homefile"
-	"github.com/bizra/bizra/sdk/go/client"
-
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -106,16 +107,17 @@ func TestStandingApproval_IsSuggestedIfItWouldCoverCall(t *testing.T) {
 	governtest.MarkAttended(t, h, "a")
 	shop, _ := governtest.MakeTwoProjects(t)
 	for command, want := range map[string]bool{governtest.SkipsCheck: true, governtest.SkipsCheck + "; npm publish": false} {
-		if d := h.Before(t.Context(), governtest.CommandIn(t, "a", shop, command)); d.Verdict != effect.Ask || strings.Contains(d.Message(), "`bizra approve --always ") != want {
-			t.Errorf("%s: %+v, want a question, with a hint: %t", command, d, want)
-		}
+		t.Run(command, func(t *testing.T) {
+			decision := h.Before(t.Context(), governtest.CommandIn(t, "a", shop, command))
+			check.Equal(t, decision.Verdict, effect.Ask)
+			check.Equal(t, strings.Contains(decision.Message(), "`bizra approve --always "), want)
+		})
 	}
 }
 
 func TestNewStanding_RequiresProject(t *testing.T) {
-	if _, err := governtest.NewHome(t).Approvals().NewStanding("payment", "", ""); err == nil || !strings.Contains(err.Error(), "without --always") {
-		t.Errorf("the error is %v, want one that says what to do", err)
-	}
+	_, err := governtest.NewHome(t).Approvals().NewStanding("payment", "", "")
+	wantContains(t, err, "without --always")
 }
 
 func TestApproveStanding_StoresOnlySignedGrants(t *testing.T) {
@@ -128,9 +130,7 @@ func TestApproveStanding_StoresOnlySignedGrants(t *testing.T) {
 		}
 		return "ada", nil
 	}
-	if err := h.Approvals().ApproveStanding(standing, sign); err == nil || !strings.Contains(err.Error(), "after the first call") {
-		t.Errorf("without agents: %v, want the advice to wait for a call", err)
-	}
+	wantContains(t, h.Approvals().ApproveStanding(standing, sign), "after the first call")
 
 	check.NoError(t, h.AddAgent("first"), h.AddAgent("second"))
 	check.ErrorIs(t, h.Approvals().ApproveStanding(standing, sign), refused)
@@ -149,9 +149,55 @@ func TestEndStanding_StopsLocalUseIfRegionDoesNotRespond(t *testing.T) {
 	cancel()
 
 	for _, c := range []struct{ id, want string }{{"ab", "not found"}, {"ababababab**", "not found"}, {id, "may still be active"}} {
-		err := m.EndStanding(ended, c.id)
-		if kept := m.HasStanding(id, "bot"); err == nil || !strings.Contains(err.Error(), c.want) || kept != (c.id != id) {
-			t.Errorf("ending %s: %v, and the file is kept: %v; want %q", c.id, err, kept, c.want)
-		}
+		t.Run(c.id, func(t *testing.T) {
+			wantContains(t, m.EndStanding(ended, c.id), c.want)
+			check.Equal(t, m.HasStanding(id, "bot"), c.id != id)
+		})
 	}
+}
+
+func TestNewStanding_RejectsRulesThatNeedApprovalEachTime(t *testing.T) {
+	h, _ := newHomeWithRegion(t,
+		effect.Rule{Name: "plain", Decision: effect.Ask},
+		effect.Rule{Name: "by-team", Decision: effect.Ask, By: "team:finance"})
+	shop, _ := governtest.MakeTwoProjects(t)
+
+	_, err := h.Approvals().NewStanding("plain", shop, "")
+	check.NoError(t, err)
+	_, err = h.Approvals().NewStanding("by-team", shop, "")
+	wantContains(t, err, "team finance")
+
+	rules := settings.DefaultPolicy().Rules
+	untrusted := slices.IndexFunc(rules, func(r effect.Rule) bool {
+		return r.Decision == effect.Ask && r.NeedsApprovalEachTime()
+	})
+	_, err = h.Approvals().NewStanding(rules[untrusted].Name, shop, "")
+	wantContains(t, err, "untrusted input")
+}
+
+func TestStandingApprovals_ListsOnlyActiveOnesOfThisMachine(t *testing.T) {
+	h, region := newHomeWithRegion(t)
+	shop, other := governtest.MakeTwoProjects(t)
+	standing := grantStanding(t, h, "check-skipped", shop)
+	bot := h.AgentID(governtest.Bot)
+	region.update(func(s *regionState) {
+		s.agents = []wire.Agent{{AgentID: bot}, {AgentID: bot + "-revoked", Revoked: 1}, {AgentID: "zoe.bot"}}
+		s.approvals = []wire.Approval{
+			{Call: standing.ID, AgentID: bot, Rule: standing.Rule},
+			{Call: "ended", AgentID: bot, Rule: standing.Rule, Spent: new(int64(1))},
+			{Call: "of one call", AgentID: bot},
+		}
+	})
+
+	want := []approval.StandingApproval{{ID: standing.ID, Rule: standing.Rule, Project: shop, AgentID: bot}}
+	check.Equal(t, check.Must(h.Approvals().StandingApprovals(t.Context())), want)
+
+	// An agent writes another project into the file.
+	standing.Project = other
+	check.NoError(t, homefile.WriteJSON(h.Approvals().StandingPath(standing.ID, bot), standing, false))
+	want[0].Project = ""
+	check.Equal(t, check.Must(h.Approvals().StandingApprovals(t.Context())), want)
+
+	wantContains(t, h.Approvals().EndStanding(t.Context(), "0123456789ab"), "not found")
+	check.Equal(t, region.read().ends, 0)
 }

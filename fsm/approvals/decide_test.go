@@ -107,3 +107,12 @@ func TestEnd_RejectionIsFinalForOneDay(t *testing.T) {
 		r.RequestApproval(900)
 	}
 }
+
+func TestGrant_WithOtherBindingIsNotRetry(t *testing.T) {
+	r := newPaymentRig(t, asksFinance)
+	request := r.request(paymentOf("refund", 900), "held")
+	r.approve(request)
+
+	r.approve(request) // a retry
+	r.MustDeny(r.ApproveProof("fay", request, "binding", fsmrig.CallID(7)), "request-differs")
+}

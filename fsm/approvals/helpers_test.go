@@ -35,3 +35,13 @@ const (
 
 	reasonNotDemanded = "approver-not-demanded"
 )
+
+// advanceDays lets days pass, with a certificate and an entry on each, so that the horizon advances and sweepers run.
+func advanceDays(r fsmrig.RefundRig, days int) {
+	r.T.Helper()
+	for range days {
+		r.SealAndCertify()
+		r.Now += fsmrig.Day
+		r.RegisterAgent(fmt.Sprint("agent-", r.Index))
+	}
+}

@@ -327,11 +327,7 @@ func TestSweep_ForgetsKeysAndSpentApprovals(t *testing.T) {
 
 	wantAfter := func(days int, keys, spent int) {
 		t.Helper()
-		for range days {
-			r.SealAndCertify()
-			r.Now += fsmrig.Day
-			r.RegisterAgent(fmt.Sprint("agent-", r.Index))
-		}
+		advanceDays(r.RefundRig, days)
 		if got := len(r.Records("Skeyed/")); got != keys {
 			t.Errorf("after %d more days the state has %d keys, want %d", days, got, keys)
 		}
@@ -342,4 +338,45 @@ func TestSweep_ForgetsKeysAndSpentApprovals(t *testing.T) {
 	wantAfter(0, 1, 1)
 	wantAfter(30, 1, 0)
 	wantAfter(3, 0, 0)
+}
+
+func TestRetry_ApprovalDoesNotCoverNewKey(t *testing.T) {
+	r := newPaymentRig(t, deniesAbove)
+	refund := paymentOf("refund", 9)
+	first := r.want(refund, "allowed").Index
+
+	r.MustAccept(r.SetRulesProof(asksFinance))
+	r.approve(r.request(refund, "held, retry of %d", first))
+
+	r.want(refund.withKey("new").approved(), "denied: approval-differs")
+	r.want(refund.approved(), "allowed, retry of %d", first)
+}
+
+func TestRetry_EndsByLeaderClockIfLogTimeWasAhead(t *testing.T) {
+	r := newPaymentRig(t, deniesAbove)
+	r.Now += fsmrig.Minute
+	r.RegisterAgent("later")
+	r.Now -= fsmrig.Minute
+
+	refund := paymentOf("refund", 1)
+	began := r.Now
+	first := r.want(refund, "allowed").Index
+
+	r.advanceTo(began + retryWindowMillis - 1)
+	r.want(refund, "allowed, retry of %d", first)
+	r.Now++
+	r.want(refund, "held, repeat of %d", first)
+}
+
+func TestSweep_KeepsSpentApprovalUntilItExpires(t *testing.T) {
+	r := paymentRig{fsmrig.NewRefundRig(t, asksFinance, declarePayments(7*fsmrig.Day), fsmtest.ShortHistory)}
+	refund := paymentOf("refund", 900)
+	request := r.request(refund, "held")
+	r.MustAccept(r.ApproveProof("fay", request, "binding", bindingOf(request), "until", r.Now+6*fsmrig.Day))
+	r.want(refund.approved(), "allowed")
+
+	advanceDays(r.RefundRig, 5)
+	r.WantRequestState(900, outcome.RequestApproved)
+	advanceDays(r.RefundRig, 1)
+	r.WantRequestState(900, "")
 }

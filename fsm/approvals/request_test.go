@@ -231,3 +231,28 @@ func TestRequestLimit_PerAccount(t *testing.T) {
 		t.Errorf("a day later the state has %d requests, want only the new one", got)
 	}
 }
+
+func TestRequest_EndsAtHorizonUnlessApproved(t *testing.T) {
+	r := fsmrig.NewRefundRig(t, "- {name: slow, ask: {tool: refund}, within: 168h}\n", fsmtest.ShortHistory)
+	r.RequestApproval(1)
+	r.MustAccept(r.ApproveProof("boss", r.RequestApproval(2), "until", r.Now+7*fsmrig.Day))
+
+	advanceDays(r, 1)
+	r.WantRequestState(1, outcome.RequestPending)
+
+	advanceDays(r, 4)
+	r.WantRequestState(1, "")
+	r.WantRequestState(2, outcome.RequestApproved)
+}
+
+func TestRequest_IsNotCreatedByUnregisteredAgent(t *testing.T) {
+	openRegistration := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
+	r := fsmrig.NewRefundRig(t, "- {name: note, ask: {tool: memory}}\n", openRegistration)
+	note := fsmrig.MemoryData("person", "x")
+
+	r.Submit(r.Fed.Agent("stranger", r.Now).Sign(action.MemoryStore, note, "", r.RefreshDraft))
+	check.Equal(t, len(r.Records("Srequest/")), 0)
+
+	r.MustDeny(r.ProofBy("one", action.MemoryStore, note), outcome.ReasonApprovalNeeded)
+	check.Equal(t, len(r.Records("Srequest/")), 1)
+}

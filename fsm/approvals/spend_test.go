@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestSpend(t *testing.T) {
@@ -315,4 +316,33 @@ func TestBinding_CoversOriginOfTargets(t *testing.T) {
 	forCall["effects"] = fsmrig.EffectsData([]effect.Effect{steered})
 	r.SubmitExpect(pci.Success, r.OperatorProof("approval.grant", forCall))
 	fsmrig.WantAccepted(t, submitApprovedCall(r, alice, steered))
+}
+
+func TestSpend_MemoryUsesUpReusableApproval(t *testing.T) {
+	r := fsmrig.NewRefundRig(t, "- {name: note, ask: {tool: memory}}\n")
+	note := memory.Store{Scope: "person", Text: fsmrig.AttachmentSum("x")}
+	agentID := r.AgentByLabel("one").ID
+	r.MustAccept(r.ProofBy("boss", action.ApprovalGrant, fsmrig.MemoryApprovalData(agentID, note, r.Now+fsmrig.Day)))
+
+	data := fsmrig.MemoryData("person", "x", "approval", note.Call())
+	stored := r.SubmitExpect(pci.Success, r.ProofBy("one", action.MemoryStore, data))
+
+	list, err := r.View().Approvals().List(agentID)
+	check.NoError(t, err)
+	if len(list) != 1 {
+		t.Fatalf("the agent has the approvals %+v, want one", list)
+	}
+	check.Equal(t, list[0].Spent, stored.Index)
+}
+
+func TestSpend_StandingApprovalDoesNotCoverMemory(t *testing.T) {
+	r := fsmrig.NewRefundRig(t, "- {name: note, ask: {tool: memory}}\n")
+	note := memory.Store{Scope: "person", Text: fsmrig.AttachmentSum("x")}
+	standing := fsmrig.StandingApprovalData(r.AgentByLabel("one").ID, 1, "note")
+	standing["call"] = note.Call()
+	r.MustAccept(r.ProofBy("boss", action.ApprovalGrant, standing))
+
+	r.MustAccept(r.CallProof("one", "memory", "approval", note.Call()))
+	data := fsmrig.MemoryData("person", "x", "approval", note.Call())
+	r.MustDeny(r.ProofBy("one", action.MemoryStore, data), "approval-differs")
 }
