@@ -157,9 +157,7 @@ func (q *Inquiry) isClickEnough() bool {
 
 	ruling := q.att.Ruling
 	rules := ruling.RegionalRules()
-	needsRegion := func(rule *effect.Rule) bool {
-		return rule.By != "" || (rule.Above.IsSet() && !requiresApproval(rule))
-	}
+	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || (rule.Above.IsSet() && !isAskRule(rule)) }
 
 	// The region may name a rule that this machine does not have yet.
 	isKnown := ruling.Rule == "" ||
@@ -173,7 +171,7 @@ func (q *Inquiry) denyWithReason(why string) Response {
 	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + why}
 }
 
-func requiresApproval(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
+func isAskRule(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
 
 // withPeriod returns message with a period at its end, whether or not it had one.
 func withPeriod(message string) string { return strings.TrimSuffix(message, ".") + "." }

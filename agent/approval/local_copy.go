@@ -80,7 +80,7 @@ func (m *Manager) ForgetExpired() { m.pruneCopies(PendingMax) }
 
 // pruneCopies deletes the expired copies, and the oldest ones until at most keep remain.
 func (m *Manager) pruneCopies(keep int) {
-	all := m.readUnverifiedCopies()
+	all := m.readRawCopies()
 	for i, req := range all {
 		if len(all)-i > keep || time.Now().After(req.ExpiresAt) {
 			_ = m.DropCopy(req) // the next pruning tries again
@@ -88,8 +88,8 @@ func (m *Manager) pruneCopies(keep int) {
 	}
 }
 
-// readUnverifiedCopies returns all local copies, oldest first, without checking them against their IDs.
-func (m *Manager) readUnverifiedCopies() (all []*Request) {
+// readRawCopies returns all local copies, oldest first, without checking them against their IDs.
+func (m *Manager) readRawCopies() (all []*Request) {
 	for _, path := range m.settings.Glob(dirWaiting, "*.json") {
 		req := &Request{}
 		_, _ = homefile.ReadIfWhole(path, req) // a damaged file counts as expired
@@ -121,8 +121,7 @@ func (m *Manager) PendingCall(id string) (*Request, error) {
 
 // PendingCalls returns the local copies that match their IDs, oldest first.
 func (m *Manager) PendingCalls() []*Request {
-	isModified := func(req *Request) bool { return m.verifyCopy(req, req.ID) != nil }
-	return slices.DeleteFunc(m.readUnverifiedCopies(), isModified)
+	return slices.DeleteFunc(m.readRawCopies(), func(req *Request) bool { return m.verifyCopy(req, req.ID) != nil })
 }
 
 // verifyCopy recomputes the call ID of a request that was read from a file, and returns [ErrChanged] unless it starts

@@ -165,10 +165,8 @@ func (q *Inquiry) overruleForLimit(limits []*effect.Rule) {
 		return
 	}
 
-	named := slices.IndexFunc(limits, func(rule *effect.Rule) bool {
-		return slices.Contains(q.regionRequest.Rules, rule.Name)
-	})
-	if rule := limits[max(named, 0)]; rule.Above.IsSet() {
+	i := slices.IndexFunc(limits, func(r *effect.Rule) bool { return slices.Contains(q.regionRequest.Rules, r.Name) })
+	if rule := limits[max(i, 0)]; rule.Above.IsSet() {
 		q.att.Overrule(effect.Ask, rule.Name, "The agent has reached its limit.")
 	} else {
 		q.att.Overrule(effect.Ask, rule.Name, "")
@@ -190,7 +188,7 @@ func (q *Inquiry) isKnownOverLimit() bool {
 	// A limit resets with each period, so the last result holds only until one of those periods ends.
 	lastTryMillis := max(int64(q.regionRequest.Asked), q.note.At.UnixMilli())
 	return !slices.ContainsFunc(q.att.Ruling.Limits(), func(rule *effect.Rule) bool {
-		if !requiresApproval(rule) || !rule.Above.IsSet() {
+		if !isAskRule(rule) || !rule.Above.IsSet() {
 			return false
 		}
 		_, end := rule.Above.Per.Bounds(lastTryMillis)
@@ -204,7 +202,7 @@ func (q *Inquiry) decideLimitsOffline() (_ Response, isDecided bool) {
 	const remark = "Only the region can determine whether the call is within this rule's limit."
 
 	limits := q.att.Ruling.Limits()
-	denying := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return !requiresApproval(rule) })
+	denying := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return !isAskRule(rule) })
 	if denying < 0 {
 		q.att.Overrule(effect.Ask, limits[0].Name, remark)
 		return Response{}, false
