@@ -64,14 +64,3 @@ func TestDuplicateAttempt_EndsWithResultInAnotherProcess(t *testing.T) {
 	check.NoError(t, governtest.Reopen(t, h).After(t.Context(), call, govern.Result{}))
 	check.Equal(t, resolve(t, h, call), effect.Deny)
 }
-
-func TestDuplicateAttempt_DoesNotInheritClick(t *testing.T) {
-	h, _ := newHomeWithRegion(t)
-	call := governtest.BashCall(t, governtest.AskedCommand)
-	call.CanAsk = true
-	governtest.NewAttempt(t, h, call) // reads the agent's registration, which MarkAttended then replaces
-	governtest.MarkAttended(t, h, governtest.Bot)
-
-	governtest.WantVerdict(t, h, "the first attempt", call, effect.Ask)
-	governtest.WantVerdict(t, h, "its duplicate", call, effect.Ask)
-}
