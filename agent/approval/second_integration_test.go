@@ -163,6 +163,8 @@ func TestSecondIntegration_SharesOnlyStandingApprovalThatCoversCall(t *testing.T
 			hook.Event, hook.CanAsk = "PreToolUse", false
 			governtest.WantVerdict(t, h, "at the hook", hook, effect.Allow)
 
+			// Otherwise the second integration could use the standing approval by itself.
+			region.update(func(s *regionState) { s.rejection = outcome.ReasonApprovalDiffers })
 			adapter := *hook
 			adapter.Event = "begin"
 			c.run(t, h, &adapter)
