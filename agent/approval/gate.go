@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Gate lets a call pass if it has an approval or is within its limits. It works under one value of its home's settings,
-// and is safe for concurrent use.
+// Gate allows a call if it has an approval or is within its limits. It uses one snapshot of its home's settings, and is
+// safe for concurrent use.
 type Gate struct {
 	home      *homedir.Home
 	requests  *Manager
@@ -25,16 +25,16 @@ type Gate struct {
 	rules     Rules
 }
 
-// Rules is how a [Gate] has a call evaluated again.
+// Rules lets a [Gate] evaluate a call again.
 type Rules struct {
 	Evaluator *policy.Evaluator
 	FactsOf   func(*policy.Call) *policy.Facts
 }
 
-// Confirmed has the approvals that the region has confirmed to this process. They are not in a file, because an agent
-// could write it. The zero value is empty.
+// Confirmed holds the approvals that the region has confirmed to this process. They are kept in memory, because an
+// agent could write a file. The zero value is empty.
 type Confirmed struct {
-	calls       approvedCalls
+	calls       runningCalls
 	falseAlarms falseAlarms
 }
 
@@ -53,68 +53,71 @@ type Response struct {
 	Retryable bool // the call is denied only because the region has not decided
 }
 
-// Inquiry is what one attempt finds out about the approval of its call. It notes in the attempt what must be recorded.
+// Inquiry holds what one attempt of a call has learned about its approval. It updates the attempt with what must be
+// recorded.
 type Inquiry struct {
 	gate *Gate
 	att  *record.Attempt
 
-	request *Request
-	note    store.RequestNote // from before the region was asked
-	known   wire.Request      // the region's record of the request, or empty
-	silence error             // why the region has not responded
-	inDoubt string            // the session of a step that was submitted, and has no receipt
+	request        *Request
+	note           store.RequestNote // this home's note about the request, read before the region was contacted
+	regionRequest  wire.Request      // the region's record of the request, or empty
+	regionErr      error             // set if the region has not responded, or has not decided
+	inDoubtSession string            // session of a step that was submitted but has no receipt
 
-	remark   string // for the reason of a call that waits
-	askerKey string // of the stored name under which the call waits in its session
-	canClick bool   // the integration can ask a person, and the agent is attended
+	remark     string // appended to the reason of a held call
+	sessionKey string // store key of the agent name and the request under which this session holds the call
+	canClick   bool   // the integration can prompt a person, and the agent is attended
 
-	recordsSessions bool // each session that waits for the request gets a record
+	recordsSessions bool // each session in which the call is held gets a record
 }
 
 // Inquiry returns the inquiry of an attempt. It reads nothing yet.
 func (g *Gate) Inquiry(att *record.Attempt) *Inquiry { return &Inquiry{gate: g, att: att} }
 
-// Resolve decides about a call for which a rule asks or has a limit, or that must be written ahead. It may use up an
-// approval or a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
+// Resolve decides a call that requires approval, counts toward a limit, or must be written ahead. It may spend an
+// approval or part of a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
 func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
-	ctx, cancel := forRegion(ctx)
+	ctx, cancel := withRegionDeadline(ctx)
 	defer cancel()
 
-	q.identify()
-	if q.runsApproved() || q.sharesDecision(ctx) {
+	q.identifyRequest()
+	// A call that already has a receipt must not spend a second approval, or be counted twice.
+	if q.isDuplicateOfRunningCall() || q.shareFirstDecision(ctx) {
 		return Response{Verdict: effect.Allow}, nil
 	}
 
 	att := q.att
 	q.canClick = att.Call.CanAsk && q.gate.home.Outbox().Attended(ctx, att.Pending.Agent)
 
-	// Instances of an agent, and the processes that resume a conversation, poll under ever new sessions.
+	// Instances of an agent, and processes that resume a conversation, poll under a new session each time.
 	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Conversation == ""
 
-	// A question in the agent's CLI need not wait for the region, unless the call has asked there before.
-	needsSignature := !q.clickIsEnough() && att.Ruling.MayNeedApproval()
+	// If a click is enough, the prompt need not wait for the region, unless the call already has a request there.
+	needsSignature := !q.isClickEnough() && att.Ruling.MayNeedApproval()
 	if needsSignature || q.note.Record != "" {
 		q.Refresh(ctx)
 	}
 
 	if att.Ruling.Verdict == effect.Allow {
-		if response, settled := q.commit(ctx); settled {
+		if response, isDecided := q.submitWithoutApproval(ctx); isDecided {
 			return response, nil
 		}
 
-		// If this machine lacks the region's rule, it has not looked for an approval yet.
+		// The region requires approval. If this machine lacks that rule, it has not read the request's state yet.
 		if !needsSignature && q.note.Record == "" && att.WriteAhead {
 			q.Refresh(ctx)
 		}
 	}
-	return q.askPerson(ctx)
+	return q.requireApproval(ctx)
 }
 
-// storeReserve is the part of a call's time that a silent region must leave for storing the answer.
+// storeReserve is the part of a call's timeout that remains for storing the decision if the region does not respond.
 const storeReserve = 2 * time.Second
 
-// forRegion returns the context for asking the region about a call.
-func forRegion(ctx context.Context) (context.Context, context.CancelFunc) {
+// withRegionDeadline returns the context for requests to the region. It ends [storeReserve] before ctx does, or after
+// [record.Timeout] if ctx has no deadline.
+func withRegionDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, limited := ctx.Deadline()
 	if !limited {
 		return context.WithTimeout(ctx, record.Timeout)
@@ -122,50 +125,53 @@ func forRegion(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadline(ctx, deadline.Add(-storeReserve))
 }
 
-// askPerson decides about a call for which a rule asks.
-func (q *Inquiry) askPerson(ctx context.Context) (Response, error) {
-	// A decision about this very call comes first, so that no approval is left over and a rejection is final.
-	if isDecided := q.known.State != "" && q.known.State != outcome.RequestPending; isDecided {
-		return q.needSignature(ctx)
+// requireApproval decides a call that requires approval. It tries a signed decision, a standing approval and a click,
+// in that order, and otherwise holds the call.
+func (q *Inquiry) requireApproval(ctx context.Context) (Response, error) {
+	// A decision about this specific call takes precedence, so that no approval is left unspent and a rejection is
+	// final.
+	if isDecided := q.regionRequest.State != "" && q.regionRequest.State != outcome.RequestPending; isDecided {
+		return q.spendApprovalOrHold(ctx)
 	}
 
 	if q.useStanding(ctx) {
 		return Response{Verdict: effect.Allow}, nil
 	}
-	if q.clickIsEnough() {
+	if q.isClickEnough() {
 		q.att.Pending.Data.Approval = outcome.ApprovalClick // recorded only if the call runs
 		return Response{Verdict: effect.Ask, Reason: q.att.Ruling.Reason(), Advice: q.standingHint("")}, nil
 	}
+
 	if q.att.Call.CanAsk && !q.canClick && !q.gate.home.IsLocal() {
-		return q.wait(" It can't be approved with a click, because the agent is not registered as attended.")
+		return q.holdForApproval(" It can't be approved with a click, because the agent is not registered as attended.")
 	}
-	return q.wait("")
+	return q.holdForApproval("")
 }
 
-// clickIsEnough reports whether the question of an agent's CLI can approve a call. The call runs right after the click,
-// so the region could no longer check a signer or refuse it for a limit or a license.
-func (q *Inquiry) clickIsEnough() bool {
+// isClickEnough reports whether a confirmation at the agent CLI's prompt can approve the call. The call runs right
+// after the click, so this is false if the region must first check a signer, a limit or a license.
+func (q *Inquiry) isClickEnough() bool {
 	if q.att.WriteAhead || q.att.Ruling.NeedsLicense {
 		return false
 	}
 
-	ruled := q.att.Ruling
-	rules := ruled.RegionalRules()
-	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || (rule.Above.IsSet() && !asks(rule)) }
+	ruling := q.att.Ruling
+	rules := ruling.RegionalRules()
+	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || (rule.Above.IsSet() && !isAskRule(rule)) }
 
 	// The region may name a rule that this machine does not have yet.
-	isKnown := ruled.Rule == "" ||
-		slices.ContainsFunc(rules, func(rule *effect.Rule) bool { return rule.Name == ruled.Rule })
+	isKnown := ruling.Rule == "" ||
+		slices.ContainsFunc(rules, func(rule *effect.Rule) bool { return rule.Name == ruling.Rule })
 	return q.canClick && isKnown && !slices.ContainsFunc(rules, needsRegion)
 }
 
-// denyAnyway denies a call for a reason besides its rule.
-func (q *Inquiry) denyAnyway(why string) Response {
+// denyWithReason marks the attempt as denied. The response has the rule's reason, followed by why.
+func (q *Inquiry) denyWithReason(why string) Response {
 	q.att.MarkDenied()
 	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + why}
 }
 
-func asks(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
+func isAskRule(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
 
-// sentence ends a message of the region with one period, whether or not it has one.
-func sentence(message string) string { return strings.TrimSuffix(message, ".") + "." }
+// withPeriod returns message with a period at its end, whether or not it had one.
+func withPeriod(message string) string { return strings.TrimSuffix(message, ".") + "." }

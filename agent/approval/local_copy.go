@@ -19,18 +19,19 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A workstation has a file with the unmasked arguments of each request, for its user to read. The file says nothing
-// about an approval. An agent may find a way to write it, so it is checked against the call's id.
+// A local copy lets the user read the unmasked arguments of a request. It grants nothing. An agent may have edited it,
+// so it is verified against the call ID.
 
-// PendingMax is the most copies in a home. The oldest one makes room, and returns when its call is repeated.
+// PendingMax is the maximum number of local copies in a home. The oldest one is evicted, and is written again when its
+// call is retried.
 const PendingMax = 256
 
 const dirWaiting = "waiting"
 
 var (
-	// ErrNotPending means that no call with that id waits on this machine.
+	// ErrNotPending means that this machine has no local copy with that ID.
 	ErrNotPending = errors.New("no pending approval")
-	// ErrChanged indicates a copy that does not match its id. A person would read one call and approve another.
+	// ErrChanged indicates a copy that does not match its ID. A person would read one call and approve another.
 	ErrChanged = errors.New("was modified after it was denied: do not approve it")
 )
 
@@ -39,7 +40,8 @@ func (m *Manager) PendingPath(id string) string {
 	return m.settings.Path(dirWaiting, wire.ShortID(id)+".json")
 }
 
-// KeepCopy stores a copy of a request, unless there is one. A container stores none, because nobody approves there.
+// KeepCopy stores the local copy of a request, unless a current one exists. A container stores none, because nobody
+// approves calls there.
 func (m *Manager) KeepCopy(req *Request) error {
 	path := m.PendingPath(req.ID)
 	if m.settings.IsStandalone() || (!homefile.Missing(path) && !m.hasStaleCopy(req)) {
@@ -47,15 +49,15 @@ func (m *Manager) KeepCopy(req *Request) error {
 	}
 
 	if len(m.settings.Glob(dirWaiting, "*.json")) >= PendingMax {
-		m.prune(PendingMax - 1)
+		m.pruneCopies(PendingMax - 1)
 	}
 
-	req.OriginsSeal = m.sealOrigins(req)
+	req.OriginsDigest = m.digestOrigins(req)
 	return homefile.WriteJSON(path, req, false)
 }
 
-// hasStaleCopy reports whether the input is now sent in another form than the copy says, as after a change of settings.
-// An approval of that copy would not bind the call.
+// hasStaleCopy reports whether the region now receives the input in another form than the stored copy says, as after a
+// change of settings. An approval of that copy would not match the call.
 func (m *Manager) hasStaleCopy(req *Request) bool {
 	if !req.Sent.Attached {
 		return false
@@ -65,28 +67,29 @@ func (m *Manager) hasStaleCopy(req *Request) bool {
 	return err == nil && kept.Sent != req.Sent
 }
 
-func (m *Manager) sealOrigins(req *Request) string {
+// digestOrigins returns the keyed digest that ties a request's Origins to its call ID.
+func (m *Manager) digestOrigins(req *Request) string {
 	return m.settings.KeyedDigest("origins", req.Call+req.Origins)
 }
 
 // DropCopy deletes the copy of a request, if there is one.
 func (m *Manager) DropCopy(req *Request) error { return durable.RemoveIfExists(m.PendingPath(req.ID)) }
 
-// ForgetExpired deletes old copies, which may have secrets or the text of a memory. It ignores errors.
-func (m *Manager) ForgetExpired() { m.prune(PendingMax) }
+// ForgetExpired deletes expired copies, which may contain secrets or the text of a memory. It ignores errors.
+func (m *Manager) ForgetExpired() { m.pruneCopies(PendingMax) }
 
-// prune deletes the expired copies, and all but the newest keep.
-func (m *Manager) prune(keep int) {
-	all := m.uncheckedCopies()
+// pruneCopies deletes the expired copies, and the oldest ones until at most keep remain.
+func (m *Manager) pruneCopies(keep int) {
+	all := m.readRawCopies()
 	for i, req := range all {
 		if len(all)-i > keep || time.Now().After(req.ExpiresAt) {
-			_ = m.DropCopy(req) // the next one tries again
+			_ = m.DropCopy(req) // the next pruning tries again
 		}
 	}
 }
 
-// uncheckedCopies returns what the files say, oldest first.
-func (m *Manager) uncheckedCopies() (all []*Request) {
+// readRawCopies returns all local copies, oldest first, without checking them against their IDs.
+func (m *Manager) readRawCopies() (all []*Request) {
 	for _, path := range m.settings.Glob(dirWaiting, "*.json") {
 		req := &Request{}
 		_, _ = homefile.ReadIfWhole(path, req) // a damaged file counts as expired
@@ -98,8 +101,8 @@ func (m *Manager) uncheckedCopies() (all []*Request) {
 	return all
 }
 
-// PendingCall returns the copy of a request by its short or whole id. It does not say whether the call still waits.
-// The error matches [ErrNotPending] or [ErrChanged].
+// PendingCall returns the verified local copy of a request, by its short or full call ID. The request may have been
+// decided since. The error matches [ErrNotPending] or [ErrChanged].
 func (m *Manager) PendingCall(id string) (*Request, error) {
 	missing := fmt.Errorf("%w with ID %.70q", ErrNotPending, id)
 	if len(id) < wire.ShortIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
@@ -110,19 +113,20 @@ func (m *Manager) PendingCall(id string) (*Request, error) {
 	if found, err := homefile.ReadIfWhole(m.PendingPath(id), req); !found || err != nil {
 		return nil, errors.Join(missing, err)
 	}
-	if err := m.check(req, id); err != nil {
+	if err := m.verifyCopy(req, id); err != nil {
 		return nil, err
 	}
 	return req, nil
 }
 
-// PendingCalls returns the copies that match their ids, oldest first.
+// PendingCalls returns the local copies that match their IDs, oldest first.
 func (m *Manager) PendingCalls() []*Request {
-	return slices.DeleteFunc(m.uncheckedCopies(), func(req *Request) bool { return m.check(req, req.ID) != nil })
+	return slices.DeleteFunc(m.readRawCopies(), func(req *Request) bool { return m.verifyCopy(req, req.ID) != nil })
 }
 
-// check completes a request from a file, and returns an error unless it is the call with an id.
-func (m *Manager) check(req *Request, id string) error {
+// verifyCopy recomputes the call ID of a request that was read from a file, and returns [ErrChanged] unless it starts
+// with id. It also fills in the request's derived fields.
+func (m *Manager) verifyCopy(req *Request, id string) error {
 	input, err := pci.Parse(req.Text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
 	req.Input = input
 	req.AgentID = settings.AgentIDOnMachine(req.AgentID, m.settings.Config.Name)
@@ -133,18 +137,19 @@ func (m *Manager) check(req *Request, id string) error {
 			wire.ShortID(id), ErrChanged, m.PendingPath(id))
 	}
 
-	// The id does not cover these fields.
+	// The call ID does not cover these fields, so an agent could have forged them. Recompute or authenticate each.
 	rule := m.ruleFor(req)
 	req.RealProject = settings.RealProject(req.Dir)
 	req.Rule = rule.Name
 	req.Message = rule.Message
-	if req.OriginsSeal != m.sealOrigins(req) {
+	if req.OriginsDigest != m.digestOrigins(req) {
 		req.Origins = ""
 	}
 	return nil
 }
 
-// ruleFor returns an active rule that can ask about a request, if possible the one that it names. It may be empty.
+// ruleFor returns an active rule that requires approval for a request's tool and effects, preferably the one that the
+// request names. Otherwise it returns the built-in rule that the request names, or the zero value.
 func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 	policy, _ := m.settings.PolicyOrDefault()
 	rules := policy.Rules
@@ -177,8 +182,8 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 	}
 }
 
-// LogDecision notes in this machine's log that its user has approved or rejected a request in the region. approver is
-// the agent_id that signed, or "" for a withdrawal. The copy of a rejected request is deleted.
+// LogDecision writes to this machine's log that a request was approved or rejected in the region. approver is the
+// agent_id that signed, or "" for a withdrawal. It deletes the local copy of a rejected request.
 func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
 	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call, Approver: approver}
 	if approved {
