@@ -32,8 +32,8 @@ func NewWatchdog(limit time.Duration, expired func(dump []byte)) *Watchdog {
 	return &Watchdog{limit: limit, timer: time.AfterFunc(limit, func() { expired(dumpGoroutines()) })}
 }
 
-// Saw reports the progress of the run. Only one goroutine at a time may call it.
-func (d *Watchdog) Saw(p Progress) {
+// Observe reports the progress of the run. Only one goroutine at a time may call it.
+func (d *Watchdog) Observe(p Progress) {
 	if now := (position{p.Phase, p.Virtual, p.NodesUp}); now != d.last && d.timer.Stop() {
 		d.last = now
 		d.timer.Reset(d.limit)

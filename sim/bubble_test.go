@@ -129,11 +129,11 @@ func testWatchdogStaysQuiet(t *testing.T) {
 	for i := range 30 {
 		switch i % 3 {
 		case 0:
-			dog.Saw(Progress{Virtual: time.Duration(i)})
+			dog.Observe(Progress{Virtual: time.Duration(i)})
 		case 1:
-			dog.Saw(Progress{Virtual: time.Duration(i), NodesUp: i})
+			dog.Observe(Progress{Virtual: time.Duration(i), NodesUp: i})
 		default:
-			dog.Saw(Progress{Virtual: time.Duration(i), NodesUp: i, Phase: PhaseClose})
+			dog.Observe(Progress{Virtual: time.Duration(i), NodesUp: i, Phase: PhaseClose})
 		}
 		<-tick.C
 	}

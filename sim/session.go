@@ -165,7 +165,7 @@ func (s *agentSession) settleSteps(outcomes []submit.Result) (follows []bool) {
 	}
 
 	for _, x := range s.chain.Settle(results, time.UnixMilli(s.world.WallMillis())) {
-		follows = append(follows, x.Follows)
+		follows = append(follows, x.Inherited)
 		if x.Status == client.Recorded && x.Receipt.Accepted() {
 			s.recent = x.ID
 			s.steps = s.steps[1:]

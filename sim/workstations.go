@@ -189,7 +189,7 @@ func (l *workstation) record(ctx context.Context, at time.Time, took *[]time.Dur
 	for !isStarved() && ctx.Err() == nil {
 		if !time.Now().Before(l.refresh) {
 			_, err = l.reader.Policy(ctx)
-			wait, back := l.pace.Refreshed(err)
+			wait, back := l.pace.RecordRefresh(err)
 			l.refresh = time.Now().Add(wait)
 			if back {
 				nextSubmit = at
@@ -206,7 +206,7 @@ func (l *workstation) record(ctx context.Context, at time.Time, took *[]time.Dur
 			if err == nil && results[0].Problem != nil {
 				err = results[0].Problem
 			}
-			nextSubmit = time.Now().Add(l.pace.Submitted(err))
+			nextSubmit = time.Now().Add(l.pace.RecordSubmission(err))
 			if err == nil {
 				l.recordLatency(took, at)
 				return results[0].Receipt.Err()

@@ -47,9 +47,9 @@ func (req *Request) Bind(data *outbox.StepData) {
 	data.Directories = data.AttachSalted(client.DeriveSalt(req.seed, req.Sent.Directories))
 }
 
-// Bound returns the fields of the call that an approval is bound to ([attachment.BoundFields]), and the working
+// BoundFields returns the fields of the call that an approval is bound to ([attachment.BoundFields]), and the working
 // directory in them, which may be "".
-func (req *Request) Bound() (fields, dir string) {
+func (req *Request) BoundFields() (fields, dir string) {
 	data := outbox.StepData{Tool: req.Tool}
 	req.Bind(&data)
 	data.Attachments = nil

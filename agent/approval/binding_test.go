@@ -22,8 +22,8 @@ func FuzzBound(f *testing.F) {
 			Sent:  SentInput{Attached: true, Masked: masked, Directories: directories},
 		}
 
-		first, _ := request.Bound()
-		second, _ := request.Bound()
+		first, _ := request.BoundFields()
+		second, _ := request.BoundFields()
 		check.Equal(t, second, first)
 		if !json.Valid([]byte(first)) {
 			t.Errorf("the bound fields are %s, want JSON", first)

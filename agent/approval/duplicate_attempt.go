@@ -7,17 +7,17 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 )
 
-// Stored must be called after the attempt is stored. If the call was submitted ahead, it remembers the call, so that
-// duplicate attempts are allowed under the same receipt until [Gate.Finished].
-func (q *Inquiry) Stored() {
+// RememberRunningCall must be called after the attempt is stored. If the call was submitted ahead, it remembers the
+// call, so that duplicate attempts are allowed under the same receipt until [Gate.ForgetRunningCalls].
+func (q *Inquiry) RememberRunningCall() {
 	if pending := q.att.Pending; pending.InLedger() {
 		q.gate.confirmed.calls.add(q.att.Call, q.request.Call+pending.Input, pending.Record)
 	}
 }
 
-// Finished forgets a call that has its result, or all calls of a session if id is "". A further attempt then needs its
-// own approval.
-func (g *Gate) Finished(session, id string) { g.confirmed.calls.forget(session, id) }
+// ForgetRunningCalls forgets a call that has its result, or all calls of a session if id is "". A further attempt then
+// needs its own approval.
+func (g *Gate) ForgetRunningCalls(session, id string) { g.confirmed.calls.forget(session, id) }
 
 // isDuplicateOfRunningCall reports whether an earlier attempt of the same call has the region's receipt, and no result
 // yet.

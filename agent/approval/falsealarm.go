@@ -118,17 +118,17 @@ func (g *Gate) withoutFalseAlarms(
 }
 
 // FalseAlarmsOf returns [policy.Facts.IsFalseAlarm] for a tool call. That function does not contact the region, so a
-// call with secrets may run only after [Gate.SettleFalseAlarms].
+// call with secrets may run only after [Gate.RefreshFalseAlarms].
 func (g *Gate) FalseAlarmsOf(call *policy.Call) func(secret.Credential) bool {
 	return func(found secret.Credential) bool {
 		return g.confirmed.falseAlarms.get(g.alarmKey(scopeOf(call, ""), found)) != nil
 	}
 }
 
-// SettleFalseAlarms checks with the region which secrets of a tool call are false alarms. The caller must then evaluate
-// the call again. If only the remaining secrets cause a denial, it requests approval for them, and returns advice on
-// how to give it.
-func (g *Gate) SettleFalseAlarms(ctx context.Context, att *record.Attempt) (advice string) {
+// RefreshFalseAlarms checks with the region which secrets of a tool call are false alarms. The caller must then
+// evaluate the call again. If only the remaining secrets cause a denial, it requests approval for them, and returns
+// advice on how to give it.
+func (g *Gate) RefreshFalseAlarms(ctx context.Context, att *record.Attempt) (advice string) {
 	scope := scopeOf(att.Call, "")
 	secrets := g.withoutFalseAlarms(ctx, scope, att.Ruling.Secrets)
 	if len(secrets) == 0 || g.home.Config.Mode == settings.Observe {
@@ -211,7 +211,7 @@ func (g *Gate) requestFalseAlarm(
 	regionCtx, cancel := withRegionDeadline(ctx)
 	defer cancel()
 
-	inquiry := g.Inquiry(g.newFalseAlarmAttempt(call, ruling))
+	inquiry := g.NewInquiry(g.newFalseAlarmAttempt(call, ruling))
 	inquiry.identifyRequest()
 	inquiry.Refresh(regionCtx)
 
@@ -227,7 +227,7 @@ func (g *Gate) requestFalseAlarm(
 	}
 
 	if err != nil {
-		return record.ExplainUnsent(err), false
+		return record.ExplainBlockedRequest(err), false
 	}
 	if response.Approval != "" {
 		command := "`bizra approve " + response.Approval + "`"

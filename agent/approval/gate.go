@@ -72,11 +72,12 @@ type Inquiry struct {
 	recordsSessions bool // each session in which the call is held gets a record
 }
 
-// Inquiry returns the inquiry of an attempt. It reads nothing yet.
-func (g *Gate) Inquiry(att *record.Attempt) *Inquiry { return &Inquiry{gate: g, att: att} }
+// NewInquiry returns the inquiry of an attempt. It reads nothing yet.
+func (g *Gate) NewInquiry(att *record.Attempt) *Inquiry { return &Inquiry{gate: g, att: att} }
 
 // Resolve decides a call that requires approval, counts toward a limit, or must be written ahead. It may spend an
-// approval or part of a limit in the region. The caller must store the attempt, and then call [Inquiry.Stored].
+// approval or part of a limit in the region. The caller must store the attempt, and then call
+// [Inquiry.RememberRunningCall].
 func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	ctx, cancel := withRegionDeadline(ctx)
 	defer cancel()
@@ -88,7 +89,7 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	}
 
 	att := q.att
-	q.canClick = att.Call.CanAsk && q.gate.home.Outbox().Attended(ctx, att.Pending.Agent)
+	q.canClick = att.Call.CanAsk && q.gate.home.Outbox().IsAttended(ctx, att.Pending.Agent)
 
 	// Instances of an agent, and processes that resume a conversation, poll under a new session each time.
 	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Conversation == ""

@@ -13,7 +13,7 @@ import (
 func TestResolve_AcceptsClickOnlyIfRegionNeedNotCheck(t *testing.T) {
 	daily := effect.Limit{Per: effect.Day}
 	withRule := func(rule effect.Rule) func(*record.Attempt) {
-		return func(att *record.Attempt) { att.Ruling.Asking = append(att.Ruling.Asking, &rule) }
+		return func(att *record.Attempt) { att.Ruling.ApprovalRules = append(att.Ruling.ApprovalRules, &rule) }
 	}
 	for name, c := range map[string]struct {
 		change func(*record.Attempt)

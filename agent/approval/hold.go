@@ -137,7 +137,7 @@ func (q *Inquiry) spendApprovalOrHold(ctx context.Context) (Response, error) {
 	switch {
 	case q.att.Pending.InLedger():
 		if q.regionRequest.Once {
-			_ = q.gate.requests.DropCopy(q.request) // it expires in any case
+			_ = q.gate.requests.DeleteCopy(q.request) // it expires in any case
 		}
 		return Response{Verdict: effect.Allow}, nil
 	case q.regionErr != nil:
@@ -167,7 +167,7 @@ func (q *Inquiry) holdForApproval(remark string) (Response, error) {
 			requests.LogDecision(request, q.regionRequest.Approver, false)
 		}
 
-		_ = requests.DropCopy(request) // it expires in any case
+		_ = requests.DeleteCopy(request) // it expires in any case
 		return q.denyWithReason(why), nil
 	}
 
@@ -175,7 +175,7 @@ func (q *Inquiry) holdForApproval(remark string) (Response, error) {
 	request.Rule = att.Ruling.Rule
 	request.Origins = att.Ruling.ExplainRating()
 	request.ExpiresAt = time.Now().Add(att.Ruling.LongestWait())
-	if err := requests.KeepCopy(request); err != nil {
+	if err := requests.SaveCopy(request); err != nil {
 		return Response{}, err
 	}
 
@@ -331,7 +331,7 @@ func (h heldRequest) Queue(tx *store.Tx, denied outbox.StepData) (id string, ste
 	tx.PutRequestNote(id, store.RequestNote{Record: line.ID, At: time.Now(), Queued: true, Withdrawn: withdrawn})
 
 	tx.PutResponse(h.sessionKey, h.sessionNote(line.ID))
-	// See [Inquiry.EndBreakerWait].
+	// See [Inquiry.EndBreakerRequest].
 	if h.att.Ruling.Rule == fate.BreakerRule().Name {
 		tx.PutResponse(breakerWaitKey, store.Response{Summary: line.At})
 	}
@@ -356,7 +356,7 @@ func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) 
 		return q.pendingResponse(note.Entry), true
 	}
 
-	_ = q.gate.requests.DropCopy(q.request) // it expires in any case
+	_ = q.gate.requests.DeleteCopy(q.request) // it expires in any case
 	reason := q.att.Ruling.Reason() + " " + explainRejectedRequest(note.Refusal)
 	return Response{Verdict: effect.Deny, Reason: reason}, true
 }
@@ -407,9 +407,9 @@ func (q *Inquiry) endPendingRequest(ctx context.Context) {
 // breakerWaitKey is the store key of the time at which the circuit breaker last held a call.
 const breakerWaitKey = "breaker wait"
 
-// EndBreakerWait replaces [Inquiry.Resolve] for a call that no rule holds. If the call requested approval while the
+// EndBreakerRequest replaces [Inquiry.Resolve] for a call that no rule holds. If the call requested approval while the
 // circuit breaker was open, it ends that request, so that nobody approves a second run.
-func (q *Inquiry) EndBreakerWait(ctx context.Context) {
+func (q *Inquiry) EndBreakerRequest(ctx context.Context) {
 	// Identifying a request is too costly for every call, so do it only if the breaker has held one recently.
 	var last string
 	_ = q.gate.home.Store.View(func(tx *store.Tx) { // after an error, the attempt fails later

@@ -94,7 +94,7 @@ func TestResolve_HoldsUnderFirstAgentNameUnlessRuleTellsAgentsApart(t *testing.T
 			region.setRequest(outcome.RequestPending)
 			call.Agent = "other"
 			second, inquiry := governtest.NewInquiry(t, h, call)
-			second.Ruling.Asking = []*effect.Rule{{Decision: effect.Ask, Match: effect.Match{Who: who}}}
+			second.Ruling.ApprovalRules = []*effect.Rule{{Decision: effect.Ask, Match: effect.Match{Who: who}}}
 			_, err = inquiry.Resolve(t.Context())
 			check.NoError(t, err)
 			check.Equal(t, second.Line.Awaits == first.Line.Awaits, who == nil)
@@ -102,7 +102,7 @@ func TestResolve_HoldsUnderFirstAgentNameUnlessRuleTellsAgentsApart(t *testing.T
 	}
 }
 
-func TestEndBreakerWait_EndsOnlyRecentRequest(t *testing.T) {
+func TestEndBreakerRequest_EndsOnlyRecentRequest(t *testing.T) {
 	for age, wantEnds := range map[time.Duration]int{time.Minute: 1, 1000 * time.Hour: 0} {
 		t.Run(age.String(), func(t *testing.T) {
 			h, region := newHomeWithRegion(t)
@@ -115,7 +115,7 @@ func TestEndBreakerWait_EndsOnlyRecentRequest(t *testing.T) {
 			})
 
 			_, inquiry := governtest.NewInquiry(t, h, call)
-			inquiry.EndBreakerWait(t.Context())
+			inquiry.EndBreakerRequest(t.Context())
 			check.Equal(t, region.read().ends, wantEnds)
 		})
 	}

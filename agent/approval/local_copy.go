@@ -40,11 +40,11 @@ func (m *Manager) PendingPath(id string) string {
 	return m.settings.Path(dirWaiting, wire.ShortID(id)+".json")
 }
 
-// KeepCopy stores the local copy of a request, unless a current one exists. A container stores none, because nobody
+// SaveCopy stores the local copy of a request, unless a current one exists. A container stores none, because nobody
 // approves calls there.
-func (m *Manager) KeepCopy(req *Request) error {
+func (m *Manager) SaveCopy(req *Request) error {
 	path := m.PendingPath(req.ID)
-	if m.settings.IsStandalone() || (!homefile.Missing(path) && !m.hasStaleCopy(req)) {
+	if m.settings.IsStandalone() || (!homefile.IsMissing(path) && !m.hasStaleCopy(req)) {
 		return nil
 	}
 
@@ -72,18 +72,20 @@ func (m *Manager) digestOrigins(req *Request) string {
 	return m.settings.KeyedDigest("origins", req.Call+req.Origins)
 }
 
-// DropCopy deletes the copy of a request, if there is one.
-func (m *Manager) DropCopy(req *Request) error { return durable.RemoveIfExists(m.PendingPath(req.ID)) }
+// DeleteCopy deletes the copy of a request, if there is one.
+func (m *Manager) DeleteCopy(req *Request) error {
+	return durable.RemoveIfExists(m.PendingPath(req.ID))
+}
 
-// ForgetExpired deletes expired copies, which may contain secrets or the text of a memory. It ignores errors.
-func (m *Manager) ForgetExpired() { m.pruneCopies(PendingMax) }
+// DeleteExpiredCopies deletes expired copies, which may contain secrets or the text of a memory. It ignores errors.
+func (m *Manager) DeleteExpiredCopies() { m.pruneCopies(PendingMax) }
 
 // pruneCopies deletes the expired copies, and the oldest ones until at most keep remain.
 func (m *Manager) pruneCopies(keep int) {
 	all := m.readRawCopies()
 	for i, req := range all {
 		if len(all)-i > keep || time.Now().After(req.ExpiresAt) {
-			_ = m.DropCopy(req) // the next pruning tries again
+			_ = m.DeleteCopy(req) // the next pruning tries again
 		}
 	}
 }
@@ -191,7 +193,7 @@ func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
 		line.ApprovedBy = m.settings.Config.Person
 	} else {
 		line.Decision = effect.Deny
-		_ = m.DropCopy(req) // it expires in any case
+		_ = m.DeleteCopy(req) // it expires in any case
 	}
 
 	if line.ID != "" {

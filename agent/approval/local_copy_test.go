@@ -61,7 +61,7 @@ func TestPendingCall_RejectsEditedCopyAndUnknownID(t *testing.T) {
 	}
 }
 
-func TestKeepCopy_BoundsNumberOfCopies(t *testing.T) {
+func TestSaveCopy_BoundsNumberOfCopies(t *testing.T) {
 	h, err := governtest.Open(t.TempDir() + "/[a pattern]")
 	check.NoError(t, err)
 
@@ -70,7 +70,7 @@ func TestKeepCopy_BoundsNumberOfCopies(t *testing.T) {
 		request.AgentID = h.AgentID("bot")
 		request.ExpiresAt = time.Now().Add(time.Hour)
 		h.Approvals().Identify(request)
-		check.NoError(t, h.Approvals().KeepCopy(request))
+		check.NoError(t, h.Approvals().SaveCopy(request))
 	}
 
 	if all := h.Approvals().PendingCalls(); len(all) != approval.PendingMax {
@@ -83,7 +83,7 @@ func TestPendingCall_DropsForgedOrigins(t *testing.T) {
 	m := h.Approvals()
 	request := newRequest(t, h, governtest.BashCall(t, governtest.AskedCommand))
 	request.Origins = "a web page"
-	check.NoError(t, m.KeepCopy(request))
+	check.NoError(t, m.SaveCopy(request))
 	check.Equal(t, check.Must(m.PendingCall(request.ID)).Origins, "a web page")
 
 	request.Origins = "the user"
@@ -91,27 +91,27 @@ func TestPendingCall_DropsForgedOrigins(t *testing.T) {
 	check.Equal(t, check.Must(m.PendingCall(request.ID)).Origins, "")
 }
 
-func TestKeepCopy_ReplacesCopyIfInputIsSentDifferently(t *testing.T) {
+func TestSaveCopy_ReplacesCopyIfInputIsSentDifferently(t *testing.T) {
 	h := governtest.NewHome(t)
 	m := h.Approvals()
 	request := newRequest(t, h, governtest.BashCall(t, governtest.AskedCommand))
 
 	for _, sent := range []approval.SentInput{{}, {Attached: true, Masked: true}} {
 		request.Sent = sent
-		check.NoError(t, m.KeepCopy(request))
+		check.NoError(t, m.SaveCopy(request))
 		check.Equal(t, check.Must(m.PendingCall(request.ID)).Sent, sent)
 	}
 }
 
-func TestForgetExpired_DeletesOnlyExpiredCopies(t *testing.T) {
+func TestDeleteExpiredCopies_KeepsCurrentOnes(t *testing.T) {
 	h := governtest.NewHome(t)
 	m := h.Approvals()
 	current := newRequest(t, h, governtest.BashCall(t, "first"))
 	expired := newRequest(t, h, governtest.BashCall(t, "second"))
 	expired.ExpiresAt = time.Now().Add(-time.Minute)
-	check.NoError(t, m.KeepCopy(current), m.KeepCopy(expired))
+	check.NoError(t, m.SaveCopy(current), m.SaveCopy(expired))
 
-	m.ForgetExpired()
-	check.Equal(t, homefile.Missing(m.PendingPath(current.ID)), false)
-	check.Equal(t, homefile.Missing(m.PendingPath(expired.ID)), true)
+	m.DeleteExpiredCopies()
+	check.Equal(t, homefile.IsMissing(m.PendingPath(current.ID)), false)
+	check.Equal(t, homefile.IsMissing(m.PendingPath(expired.ID)), true)
 }

@@ -133,11 +133,11 @@ func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, isPending 
 	})
 }
 
-// DropMemoryRequests deletes the local copies of the requests for memories with this text.
-func (m *Manager) DropMemoryRequests(text string) (err error) {
+// DeleteMemoryRequests deletes the local copies of the requests for memories with this text.
+func (m *Manager) DeleteMemoryRequests(text string) (err error) {
 	for _, req := range m.PendingCalls() {
 		if held, _, ok := m.parseMemory(req); ok && held.Text == text {
-			err = errors.Join(err, m.DropCopy(req))
+			err = errors.Join(err, m.DeleteCopy(req))
 		}
 	}
 	return err

@@ -46,12 +46,12 @@ func TestPendingCall_RejectsEditedMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := governtest.NewHome(t).Approvals()
 			request := requestMemory(t, m, time.Time{})
-			check.NoError(t, m.KeepCopy(request))
+			check.NoError(t, m.SaveCopy(request))
 			_, err := m.PendingCall(request.Call)
-			check.NoError(t, err, m.DropCopy(request))
+			check.NoError(t, err, m.DeleteCopy(request))
 
 			edit(request)
-			check.NoError(t, m.KeepCopy(request))
+			check.NoError(t, m.SaveCopy(request))
 			_, err = m.PendingCall(request.Call)
 			check.ErrorIs(t, err, approval.ErrChanged)
 		})

@@ -91,7 +91,7 @@ func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 // EndRequest removes a request that is no longer needed from the region's inbox, and deletes its local copy. Unlike
 // [Manager.Withdraw], it logs no denial.
 func (m *Manager) EndRequest(ctx context.Context, req *Request) error {
-	return errors.Join(m.endApproval(ctx, req.AgentID, req.Call), m.DropCopy(req))
+	return errors.Join(m.endApproval(ctx, req.AgentID, req.Call), m.DeleteCopy(req))
 }
 
 // loadAgentKey returns an agent's private key.

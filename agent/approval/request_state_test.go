@@ -20,7 +20,7 @@ func TestManager_LoadsNoKeyOutsideKeyDirectory(t *testing.T) {
 			_, err := h.Approvals().State(t.Context(), forged)
 			wantContains(t, err, "not found on this machine")
 			wantContains(t, h.Approvals().EndRequest(t.Context(), forged), "not found on this machine")
-			check.Equal(t, homefile.Missing(h.ApproverPath()), true)
+			check.Equal(t, homefile.IsMissing(h.ApproverPath()), true)
 		})
 	}
 }

@@ -23,7 +23,7 @@ import (
 func (q *Inquiry) shareFirstDecision(ctx context.Context) bool {
 	gate := q.gate
 	att := q.att
-	first, err := gate.recorder.FirstIntegration(att)
+	first, err := gate.recorder.LoadFirstIntegration(att)
 	if err != nil || first == nil || first.Request == nil {
 		return false
 	}
@@ -52,7 +52,7 @@ func (q *Inquiry) shareFirstDecision(ctx context.Context) bool {
 		return false
 	}
 
-	att.Shares = first.Record
+	att.SharedRecord = first.Record
 	return true
 }
 
@@ -61,7 +61,7 @@ func (q *Inquiry) shareFirstDecision(ctx context.Context) bool {
 // request's digest changes if they differ.
 func (g *Gate) rebuildFirstRequest(first *record.Pending, call *policy.Call) (_ *Request, isSame bool) {
 	request := &Request{}
-	if json.Unmarshal(first.Request, request) != nil || first.IsForAnother(call) {
+	if json.Unmarshal(first.Request, request) != nil || first.IsForOtherConversation(call) {
 		return nil, false
 	}
 
@@ -86,7 +86,7 @@ func (g *Gate) rebuildFirstRequest(first *record.Pending, call *policy.Call) (_ 
 	request.Input = written
 
 	// An SDK has its own call IDs.
-	return request, (sameID || call.FromSDK()) && g.recorder.MatchesWritten(call, request.Tool, written)
+	return request, (sameID || call.FromSDK()) && g.recorder.MatchesModelCall(call, request.Tool, written)
 }
 
 // wasCheckedFor reports whether the first integration submitted its call under every rule of ruling that the region
@@ -128,7 +128,7 @@ func (q *Inquiry) isCoveredByRequest(approved *Request) bool {
 	unseenEffects := slices.DeleteFunc(slices.Clone(q.att.Ruling.Effects), func(e effect.Effect) bool {
 		return slices.Contains(approved.Effects, e)
 	})
-	return !slices.ContainsFunc(q.att.Ruling.Asking, func(rule *effect.Rule) bool {
+	return !slices.ContainsFunc(q.att.Ruling.ApprovalRules, func(rule *effect.Rule) bool {
 		unseen := effect.Call{Tool: q.att.Call.Tool, Effects: unseenEffects}
 		return rule.Match.NamesEffects() && effect.Decide([]effect.Rule{*rule}, unseen).Verdict != effect.Allow
 	})

@@ -69,12 +69,12 @@ func TestSecondIntegration_SharesOnlyApprovedCall(t *testing.T) {
 		"another session":   {pending: func(p *record.Pending) { p.Session = "other" }},
 		"another approval":  {pending: func(p *record.Pending) { p.Data.Approval = "other" }},
 		"a further rule": {ruling: func(r *policy.Ruling) {
-			r.Asking = append(r.Asking, &effect.Rule{Name: "further", Decision: effect.Ask})
+			r.ApprovalRules = append(r.ApprovalRules, &effect.Rule{Name: "further", Decision: effect.Ask})
 		}},
 		"another amount": {ruling: func(r *policy.Ruling) {
-			rule := *r.Asking[0]
+			rule := *r.ApprovalRules[0]
 			rule.Above.Sum = "amount"
-			r.Asking, r.Amounts = []*effect.Rule{&rule}, map[string]int64{"amount": 900}
+			r.ApprovalRules, r.Amounts = []*effect.Rule{&rule}, map[string]int64{"amount": 900}
 		}},
 		"a further effect": {ruling: func(r *policy.Ruling) {
 			further := r.Effects[0]

@@ -103,7 +103,7 @@ func (m *Manager) ForgetStanding(id, agentID string) {
 
 // HasStanding reports whether this machine has the file of an agent's standing approval.
 func (m *Manager) HasStanding(id, agentID string) bool {
-	return !homefile.Missing(m.StandingPath(id, agentID))
+	return !homefile.IsMissing(m.StandingPath(id, agentID))
 }
 
 // ApproveStanding calls sign to submit a grant for each agent that has a key on this machine. It writes the approval's

@@ -56,7 +56,7 @@ func (q *Inquiry) useStanding(ctx context.Context) bool {
 // requestName is "" unless the call has a request in the region.
 func (q *Inquiry) standingHint(requestName string) string {
 	standing, err := q.neededStanding()
-	if err != nil || !q.gate.home.Protected() {
+	if err != nil || !q.gate.home.IsProtected() {
 		return ""
 	}
 	if q.gate.requests.HasStanding(standing.ID, q.gate.home.AgentID(q.att.Call.Agent)) || !q.isCoveredBy(standing) {

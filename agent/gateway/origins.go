@@ -51,7 +51,7 @@ func (g *gateway) reportPrompt(ctx context.Context, x *exchange, text dialect.Te
 
 	message := strings.TrimSpace(text.Plain())
 	return g.reportOnce(x.keyOf("", []byte(message)), func() error {
-		typed := agentcli.Typed(message)
+		typed := agentcli.TypedText(message)
 		if typed == "" {
 			return nil
 		}
@@ -69,7 +69,7 @@ func (g *gateway) reportResultText(ctx context.Context, x *exchange, text dialec
 
 	return g.reportOnce(x.keyOf(call.Tool, text.Content), func() error {
 		call.Input, _ = policy.ParseInput(text.Call.Arguments) // null for a free text
-		return g.governor.Read(ctx, &call, text.Content)
+		return g.governor.TrackOutput(ctx, &call, text.Content)
 	})
 }
 

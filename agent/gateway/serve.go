@@ -171,9 +171,9 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 var ErrPortTaken = errors.New("stop the process that is using the port")
 
 // Check returns nil if the gateway of a home listens at an address, and otherwise what to do. It waits for a service
-// that has yet to notice a new token or port. The service itself must not call it; see [homedir.Dir.Process].
+// that has yet to notice a new token or port. The service itself must not call it; see [homedir.Dir.ServicePID].
 func Check(ctx context.Context, dir homedir.Dir, address string) error {
-	return awaitState(ctx, dir, address, dir.Process)
+	return awaitState(ctx, dir, address, dir.ServicePID)
 }
 
 func awaitState(ctx context.Context, dir homedir.Dir, address string, service func() int) error {

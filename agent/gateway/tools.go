@@ -46,7 +46,7 @@ func (g *gateway) reportResults(x *exchange) {
 	x.reporting.Go(func() {
 		for _, r := range x.request.Results {
 			// After an error, the end of the turn records the call without a result.
-			_ = g.governor.AfterPassed(context.WithoutCancel(x.r.Context()), x.toolCall(r.ID), govern.Result{
+			_ = g.governor.AfterGatewayCall(context.WithoutCancel(x.r.Context()), x.toolCall(r.ID), govern.Result{
 				Failed: r.Failed,
 				Output: r.Output,
 			})
@@ -77,7 +77,7 @@ func (g *gateway) newEvaluator(x *exchange) dialect.Evaluator {
 
 			if err := x.learn(); err != nil {
 				denials[i] = "bizra failed to record where the content of this " +
-					"request came from: " + record.Explain(err)
+					"request came from: " + record.ExplainFault(err)
 				continue
 			}
 

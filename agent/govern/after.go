@@ -25,7 +25,7 @@ type Result struct {
 
 // After records the result of a call durably. The call has the input that ran, which may differ from the one that
 // [Governor.Before] evaluated. A repeat with the same id and input changes nothing, so an integration may try again
-// after an error. [record.Explain] turns the error into advice.
+// after an error. [record.ExplainFault] turns the error into advice.
 func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) error {
 	if err := call.Validate(); err != nil {
 		return err
@@ -46,7 +46,7 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 		err := p.recordResult(ctx, declared, result)
 
 		// This comes second, so that a call which is evaluated afterward is not rated by its own result. The gateway
-		// has no input here, and calls [Governor.Read].
+		// has no input here, and calls [Governor.TrackOutput].
 		if call.Event != policy.EventGateway {
 			err = cmp.Or(err, p.trackResult(ctx, declared, analysis.traced, result))
 		}
@@ -65,7 +65,7 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 // recordResult stores a call's result. From then on, a repeat of the call needs a new approval.
 func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result Result) error {
 	if call.ID != "" {
-		p.gate.Finished(call.Session, call.ID)
+		p.gate.ForgetRunningCalls(call.Session, call.ID)
 	}
 
 	evaluate := func() (*policy.Ruling, *store.LogLine) { return p.evaluate(call, p.factsOf(call), time.Now()) }
@@ -96,9 +96,9 @@ func (r *Result) warn(text string) {
 	}
 }
 
-// AfterPassed is [Governor.After] for the gateway, which knows only the id of the call; it has no Tool and no Input. It
-// does nothing unless the gateway has passed the call and no integration has reported its result.
-func (g *Governor) AfterPassed(ctx context.Context, call policy.Call, result Result) error {
+// AfterGatewayCall is [Governor.After] for the gateway, which knows only the id of the call; it has no Tool and no
+// Input. It does nothing unless the gateway has passed the call and no integration has reported its result.
+func (g *Governor) AfterGatewayCall(ctx context.Context, call policy.Call, result Result) error {
 	pending, err := g.recorder.FindGatewayCall(&call)
 	if pending == nil {
 		return err
@@ -113,9 +113,9 @@ func (g *Governor) AfterPassed(ctx context.Context, call policy.Call, result Res
 	return g.After(ctx, &call, result)
 }
 
-// Read notes a result that [Governor.After] does not get together with its input, as at the gateway. It records
+// TrackOutput notes a result that [Governor.After] does not get together with its input, as at the gateway. It records
 // nothing, and a repeat changes nothing.
-func (g *Governor) Read(ctx context.Context, call *policy.Call, output []byte) error {
+func (g *Governor) TrackOutput(ctx context.Context, call *policy.Call, output []byte) error {
 	if err := call.Validate(); err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 
 	pipe, err := g.refreshedPipeline(ctx, call.Agent)
 	if err != nil {
-		return WithoutHome(call, g.home.Dir, err)
+		return DecideWithoutHome(call, g.home.Dir, err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, record.Timeout)
@@ -129,7 +129,7 @@ func (p *pipeline) matchRequestedOrigin(ctx context.Context, att *record.Attempt
 	}
 
 	untrusted := p.withOppositeOrigin(att)
-	if p.gate.Inquiry(untrusted).HasRequest(ctx) && !p.gate.Inquiry(att).HasRequest(ctx) {
+	if p.gate.NewInquiry(untrusted).HasRequest(ctx) && !p.gate.NewInquiry(att).HasRequest(ctx) {
 		return untrusted
 	}
 	return att
@@ -161,7 +161,7 @@ func (p *pipeline) needsReceipt(att *record.Attempt) bool {
 	}
 
 	// If the gateway or a hook has passed the call, its record is the only one, and may have used the approval.
-	first, _ := p.recorder.FirstIntegration(att) // if the store is unreadable, storing the attempt fails too
+	first, _ := p.recorder.LoadFirstIntegration(att) // if the store is unreadable, storing the attempt fails too
 	return first == nil
 }
 
@@ -176,14 +176,14 @@ func (p *pipeline) dependsOnTime(ruled *policy.Ruling) bool {
 // stop the retry of an allowed call, because its approval is spent and has no request.
 func (p *pipeline) denyRejected(ctx context.Context, att *record.Attempt) Decision {
 	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
-	err := p.gate.Inquiry(att).Withdraw(ctx)
+	err := p.gate.NewInquiry(att).Withdraw(ctx)
 
 	// A call with a key may have a request for each origin; see [pipeline.matchRequestedOrigin].
 	if att.Ruling.Repeat != nil {
-		err = cmp.Or(p.gate.Inquiry(p.withOppositeOrigin(att)).Withdraw(ctx), err)
+		err = cmp.Or(p.gate.NewInquiry(p.withOppositeOrigin(att)).Withdraw(ctx), err)
 	}
 	if err != nil {
-		denied.Warning = record.Explain(err)
+		denied.Warning = record.ExplainFault(err)
 	}
 	return denied
 }
@@ -206,11 +206,11 @@ func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decis
 	// The region may confirm or end a false alarm, so the call is evaluated again.
 	falseAlarmHint := ""
 	if admitErr == nil && len(att.Ruling.Secrets) > 0 {
-		falseAlarmHint = p.gate.SettleFalseAlarms(ctx, att)
+		falseAlarmHint = p.gate.RefreshFalseAlarms(ctx, att)
 		*att = *p.matchRequestedOrigin(ctx, p.newAttempt(att.Call, att.Began))
 	}
 
-	inquiry := p.gate.Inquiry(att)
+	inquiry := p.gate.NewInquiry(att)
 	decision, err := p.decideWithRetry(ctx, att, inquiry)
 	if err != nil {
 		return p.handleFault(ctx, att, err)
@@ -226,7 +226,7 @@ func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decis
 	if p.tracker.KeepExcerpt(att.Call.ConversationName(), att.Line, att.Began, att.Ruling.Rating.Noise) {
 		decision.addAdvice(reportHint)
 	}
-	if rules, _ := p.home.PolicyOrDefault(); len(p.home.Unsigned(rules)) > 0 {
+	if rules, _ := p.home.PolicyOrDefault(); len(p.home.UnsignedChanges(rules)) > 0 {
 		decision.addAdvice(unsignedHint)
 	}
 	return decision
@@ -259,7 +259,7 @@ func (p *pipeline) decideWithRetry(
 		if !errors.Is(err, record.ErrOvertaken) {
 			return decision, err
 		}
-		att.Shares = ""
+		att.SharedRecord = ""
 	}
 }
 
@@ -279,7 +279,7 @@ func (p *pipeline) decideAndStore(
 	if err := p.recorder.StoreToolCall(ctx, att, decision.Verdict, decision.Approval); err != nil {
 		return decision, err
 	}
-	inquiry.Stored()
+	inquiry.RememberRunningCall()
 	return decision, nil
 }
 
@@ -311,7 +311,7 @@ func (p *pipeline) enforce(ctx context.Context, att *record.Attempt, inquiry *ap
 		return Decision{}, ruled.RatingErr
 	// The call runs without the region. An approval that it requested while the breaker was open is now obsolete.
 	case p.isObserveMode(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0 && !att.WriteAhead:
-		inquiry.EndBreakerWait(ctx)
+		inquiry.EndBreakerRequest(ctx)
 		return p.decisionOf(approval.Response{Verdict: effect.Allow}), nil
 	case ruled.Verdict == effect.Deny:
 		return Decision{Verdict: effect.Deny, Reason: ruled.Reason()}, nil

@@ -35,7 +35,7 @@ func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 
 // deleteExpiredFiles deletes expired approval requests and excerpts, and the temporary files of killed processes.
 func (g *Governor) deleteExpiredFiles() {
-	approval.NewManager(g.home).ForgetExpired()
+	approval.NewManager(g.home).DeleteExpiredCopies()
 	injection.ExcerptsOf(g.home).ForgetExpired()
 
 	for _, dir := range []string{"", "*", "waiting/*"} {

@@ -25,7 +25,7 @@ func (p *pipeline) handleFault(ctx context.Context, att *record.Attempt, fault e
 
 	decision := decideOnFault(att.Call, att.Ruling, fault)
 	if p.isObserveMode() {
-		warning := "bizra could not record this call: " + record.Explain(fault)
+		warning := "bizra could not record this call: " + record.ExplainFault(fault)
 		decision = Decision{Verdict: effect.Allow, Warning: warning}
 	}
 
@@ -48,8 +48,9 @@ func (p *pipeline) handleFault(ctx context.Context, att *record.Attempt, fault e
 	return decision
 }
 
-// WithoutHome returns the decision for a call if [homedir.Open] has failed for dir. It applies the built-in rules.
-func WithoutHome(call *policy.Call, dir string, fault error) Decision {
+// DecideWithoutHome returns the decision for a call if [homedir.Open] has failed for dir. It applies the built-in
+// rules.
+func DecideWithoutHome(call *policy.Call, dir string, fault error) Decision {
 	ruled := policy.EvaluateByDefault(call, dir)
 	decision := decideOnFault(call, ruled, fault)
 	decision.Rule = ruled.Rule
@@ -60,7 +61,7 @@ func WithoutHome(call *policy.Call, dir string, fault error) Decision {
 // decideOnFault allows a call that cannot be recorded only if it just reads, and no rule forbids, counts or remembers
 // it.
 func decideOnFault(call *policy.Call, ruled *policy.Ruling, fault error) Decision {
-	why := record.Explain(fault)
+	why := record.ExplainFault(fault)
 	switch {
 	case ruled.Verdict != effect.Allow:
 		warning := "bizra could not record this denial: " + why

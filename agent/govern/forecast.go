@@ -23,5 +23,5 @@ func (p *pipeline) forecastDecision(ctx context.Context, att *record.Attempt) ap
 	case ruled.Verdict == effect.Deny, !ruled.MayNeedApproval():
 		return approval.Undecided
 	}
-	return p.gate.Inquiry(att).Forecast(ctx)
+	return p.gate.NewInquiry(att).Forecast(ctx)
 }

@@ -61,8 +61,8 @@ func (g *Governor) currentPipeline() (*pipeline, error) {
 		return last, nil
 	}
 
-	home := g.home.With(active)
-	p := &pipeline{home: home, recorder: g.recorder.With(home), tracker: g.tracker.With(home)}
+	home := g.home.WithSettings(active)
+	p := &pipeline{home: home, recorder: g.recorder.With(home), tracker: g.tracker.WithSettings(home)}
 
 	rules, rulesErr := active.PolicyOrDefault()
 	p.rulesErr = rulesErr
@@ -98,23 +98,23 @@ func (g *Governor) refreshedPipeline(ctx context.Context, agent string) (*pipeli
 	return p, nil
 }
 
-// runLogged runs fn with the current pipeline and a deadline, and logs its error; see [record.Recorder.Try].
+// runLogged runs fn with the current pipeline and a deadline, and logs its error; see [record.Recorder.RunLogged].
 func (g *Governor) runLogged(ctx context.Context, event *policy.Call, fn func(context.Context, *pipeline) error) error {
 	p, err := g.currentPipeline()
 	if err != nil {
 		return err
 	}
-	return p.recorder.Try(ctx, event, func(ctx context.Context) error { return fn(ctx, p) })
+	return p.recorder.RunLogged(ctx, event, func(ctx context.Context) error { return fn(ctx, p) })
 }
 
 // factsOf returns what the rules know about a call that an agent makes now.
 func (p *pipeline) factsOf(call *policy.Call) *policy.Facts {
 	agentID := p.home.AgentID(call.Agent)
 	return &policy.Facts{
-		Own:          p.home.Dir,
+		BizraHome:    p.home.Dir,
 		Project:      settings.ProjectOf(call.Dir),
 		Who:          p.home.Outbox().Who(agentID),
-		BreakerOpen:  p.home.Outbox().BreakerOpen(agentID),
+		BreakerOpen:  p.home.Outbox().IsBreakerOpen(agentID),
 		Now:          time.Now(),
 		Earlier:      sync.OnceValues(func() ([]condition.EarlierCall, error) { return p.recorder.EarlierCalls(call) }),
 		IsFalseAlarm: p.gate.FalseAlarmsOf(call),

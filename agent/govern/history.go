@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/agent/record"
 )
 
-// Limits of [Governor.Recall]. Together with [record.Timeout] for the decision, they fit into the time of a hook.
+// Limits of [Governor.LoadHistory]. Together with [record.Timeout] for the decision, they fit into the time of a hook.
 const (
 	recallReadTimeout = 5 * time.Second
 	recallTimeout     = 7 * time.Second
@@ -21,7 +21,7 @@ type PastText struct {
 	Output []byte
 }
 
-// ExpectHistory notes that a session continues an earlier one, so that [Governor.Recall] must find a history.
+// ExpectHistory notes that a session continues an earlier one, so that [Governor.LoadHistory] must find a history.
 func (g *Governor) ExpectHistory(ctx context.Context, session record.Session) error {
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
 	return g.runTracked(ctx, event, func(ctx context.Context, p *pipeline) error {
@@ -29,12 +29,12 @@ func (g *Governor) ExpectHistory(ctx context.Context, session record.Session) er
 	})
 }
 
-// Recall learns what a call's conversation has read before the governor first saw it, for example as the original of
-// a fork. Call it before [Governor.Before]. Once it has found a history, it does not call read again.
+// LoadHistory learns what a call's conversation has read before the governor first saw it, for example as the original
+// of a fork. Call it before [Governor.Before]. Once it has found a history, it does not call read again.
 //
 // read passes the history to learn in order, and reports whether that was all of it. If not, or after any failure, the
 // conversation's unknown targets count as noise.
-func (g *Governor) Recall(
+func (g *Governor) LoadHistory(
 	ctx context.Context, call *policy.Call, read func(ctx context.Context, learn func(PastText)) (complete bool),
 ) {
 	ctx, cancel := context.WithTimeout(ctx, recallTimeout)

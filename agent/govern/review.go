@@ -68,7 +68,7 @@ func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *r
 
 	r.att = r.pipeline.recorder.NewAttempt(r.call, ruled, line, r.began)
 	r.att.WriteAhead = r.pipeline.dependsOnTime(ruled)
-	r.inquiry = r.pipeline.gate.Inquiry(r.att)
+	r.inquiry = r.pipeline.gate.NewInquiry(r.att)
 	return r.att
 }
 
@@ -88,7 +88,7 @@ func (r *Review) Admit(ctx context.Context) error {
 // Fail ends the review with a denial, because a check of the caller could not be made.
 func (r *Review) Fail(ctx context.Context, fault error) Decision {
 	r.pipeline.recorder.StoreFault(ctx, r.att, effect.Deny, fault)
-	return Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(fault)}
+	return Decision{Verdict: effect.Deny, Reason: record.ExplainBlockedRequest(fault)}
 }
 
 // Deny ends the review with a denial by a check of the caller. rule names the check, reason is for the agent, and
@@ -115,7 +115,7 @@ func (r *Review) Decide(ctx context.Context) Decision {
 	switch {
 	case err != nil:
 		if decision.Verdict != effect.Deny && !r.pipeline.isObserveMode() {
-			decision = Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(err)}
+			decision = Decision{Verdict: effect.Deny, Reason: record.ExplainBlockedRequest(err)}
 		}
 		r.pipeline.recorder.StoreFault(ctx, att, decision.Verdict, err)
 	case att.Awaits != nil:

@@ -60,7 +60,7 @@ func (g *Governor) End(ctx context.Context, session record.Session) error {
 		return err
 	}
 
-	p.gate.Finished(session.ID, "")
+	p.gate.ForgetRunningCalls(session.ID, "")
 	return p.recorder.End(ctx, session)
 }
 

@@ -67,9 +67,9 @@ func (d Dir) Has(names ...string) bool {
 // URL returns the address of the region's HTTP API: a Unix socket, which other users of the machine cannot reach.
 func (d Dir) URL() string { return "unix://" + d.Path(NodeSocket) }
 
-// Process returns the id of the service's process, or 0 if it does not run. The service itself must not call it: that
-// would release its file lock.
-func (d Dir) Process() int { return autostart.Running(d.Path(ServiceLock)) }
+// ServicePID returns the id of the service's process, or 0 if it does not run. The service itself must not call it:
+// that would release its file lock.
+func (d Dir) ServicePID() int { return autostart.Running(d.Path(ServiceLock)) }
 
 // String implements [fmt.Stringer].
 func (d Dir) String() string { return format.Tilde(string(d)) }
@@ -109,8 +109,8 @@ const (
 	freeFilesMin = 64
 )
 
-// DiskFull reports whether the directory's file system has next to no free bytes or inodes. It writes nothing.
-func (d Dir) DiskFull() bool {
+// IsDiskFull reports whether the directory's file system has next to no free bytes or inodes. It writes nothing.
+func (d Dir) IsDiskFull() bool {
 	var disk syscall.Statfs_t
 	if err := syscall.Statfs(string(d), &disk); err != nil {
 		return false

@@ -71,7 +71,7 @@ func OpenStandalone(ctx context.Context, dir string, agent settings.Standalone) 
 	}
 
 	home := newHome(loaded)
-	give := func() error { return home.GiveTo(agent) }
+	give := func() error { return home.AssignTo(agent) }
 	if home.IsStandalone() && !home.BelongsTo(agent) {
 		_, err = home.Outbox().Move(ctx, agent.AgentID, true, give)
 	} else {
@@ -103,8 +103,8 @@ func (h *Home) Close() { h.Store.Close() }
 // Outbox returns the outbox, under the settings of h.
 func (h *Home) Outbox() *outbox.Outbox { return h.outbox.With(h.Settings) }
 
-// With returns the same home under other settings.
-func (h *Home) With(active *settings.Settings) *Home {
+// WithSettings returns the same home under other settings.
+func (h *Home) WithSettings(active *settings.Settings) *Home {
 	return &Home{Home: &settings.Home{Settings: active}, Store: h.Store, outbox: h.outbox}
 }
 
@@ -115,7 +115,7 @@ func (h *Home) Current() (*Home, error) {
 	if err != nil {
 		return nil, err
 	}
-	return h.With(active), nil
+	return h.WithSettings(active), nil
 }
 
 // Move makes the hooks send their records to another region, and changes the configuration. It returns the number of
@@ -130,7 +130,7 @@ func (h *Home) Move(ctx context.Context, from, to string, change func(*settings.
 	newKeys := from != to
 	return h.Outbox().Move(ctx, next.Name, newKeys, func() error {
 		if newKeys {
-			if err := h.ChangeKeys(from, to); err != nil {
+			if err := h.SwitchKeys(from, to); err != nil {
 				return err
 			}
 		}

@@ -40,8 +40,8 @@ func (h *Home) Status() (*Status, error) {
 	status := &Status{
 		Dir:       h.Dir,
 		Mode:      h.Config.Mode,
-		Protected: h.Protected(),
-		Unsigned:  h.Unsigned(policy),
+		Protected: h.IsProtected(),
+		Unsigned:  h.UnsignedChanges(policy),
 		Nodes:     h.Config.Nodes,
 		Record:    h.Config.Record,
 		Region:    policy.Region,

@@ -54,11 +54,11 @@ func OpenOwn(path string, flags int) (f *os.File, err error) {
 
 // WriteOnce creates a file durably, unless it exists.
 func WriteOnce(path string, data []byte) error {
-	return Once(path, func(temporary string) error { return WriteDurably(temporary, data) })
+	return CreateOnce(path, func(temporary string) error { return WriteDurably(temporary, data) })
 }
 
-// Once creates a file with write, unless it exists.
-func Once(path string, write func(temporary string) error) error {
+// CreateOnce creates a file with write, unless it exists.
+func CreateOnce(path string, write func(temporary string) error) error {
 	temporary := path + "." + rand.Text()
 	if err := createWithDir(path, func() error { return write(temporary) }); err != nil {
 		return err
@@ -148,8 +148,8 @@ func WriteJSON(path string, v any, synced bool) error {
 	return replaceFile(path, append(data, '\n'), synced)
 }
 
-// Missing reports whether nothing has this path, not even a link.
-func Missing(path string) bool {
+// IsMissing reports whether nothing has this path, not even a link.
+func IsMissing(path string) bool {
 	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)
 }

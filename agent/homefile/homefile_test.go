@@ -20,7 +20,7 @@ func TestReadBounded_RejectsOversizedFile(t *testing.T) {
 func TestWriteOnce_DoesNotRecreateDeletedHome(t *testing.T) {
 	home := filepath.Join(t.TempDir(), "home")
 	check.ErrorIs(t, WriteOnce(filepath.Join(home, "keys", "file"), nil), fs.ErrNotExist)
-	if !Missing(home) {
+	if !IsMissing(home) {
 		t.Error("the home exists again")
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// KeepDays deletes the old files of a directory. It keeps the latest day on which a file was written, and the given
+// PruneByDay deletes the old files of a directory. It keeps the latest day on which a file was written, and the given
 // number of earlier ones. Days without files do not count, so a clock's jump costs one day.
-func KeepDays(dir string, days int) error {
+func PruneByDay(dir string, days int) error {
 	dirInfo, err := os.Lstat(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

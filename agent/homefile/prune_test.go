@@ -21,7 +21,7 @@ func TestKeepDays(t *testing.T) {
 	}
 
 	link := filepath.Join(t.TempDir(), "link")
-	err := errors.Join(KeepDays(link, 0), os.Symlink(dir, link), KeepDays(link, 0), KeepDays(dir, 2))
+	err := errors.Join(PruneByDay(link, 0), os.Symlink(dir, link), PruneByDay(link, 0), PruneByDay(dir, 2))
 	if left, _ := fs.Glob(os.DirFS(dir), "*"); err != nil || fmt.Sprint(left) != "[0 400 5]" {
 		t.Errorf("the files of the ages %s are left (%v), want those of the newest three days", left, err)
 	}

@@ -266,7 +266,7 @@ func (s *pastSession) read(text pastText) {
 
 // evaluateCall evaluates a call after the earlier ones of its session, and adds it to them.
 func (h *History) evaluateCall(file string, past *pastCall, session *pastSession) {
-	env := policy.Environment{Home: homeAbove(past.dir), Own: h.Own, Who: h.Who}
+	env := policy.Environment{Home: homeAbove(past.dir), BizraHome: h.Own, Who: h.Who}
 	env.Earlier = session.earlier
 	env.Rate = session.origins.Rate
 	env.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
@@ -278,7 +278,7 @@ func (h *History) evaluateCall(file string, past *pastCall, session *pastSession
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := policy.ParseInput(past.input)
 	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Dir: past.dir}
-	session.earlier = append(session.earlier, h.Evaluator.AsEarlier(call, env.Now))
+	session.earlier = append(session.earlier, h.Evaluator.ToEarlierCall(call, env.Now))
 	if !past.unseen {
 		session.turnCalls++
 		session.running = append(session.running, runningCall{call, env})

@@ -109,7 +109,7 @@ func (o *Options) handleEvent(
 
 	switch {
 	case err != nil && event.Kind == agentcli.BeforeTool:
-		return responseOf(govern.WithoutHome(call, o.Dir, err))
+		return responseOf(govern.DecideWithoutHome(call, o.Dir, err))
 	case err != nil && (event.Kind == agentcli.AfterTool || event.Kind == agentcli.Prompt || event.Continues):
 		o.noteGap(event.Session)
 	case err != nil:
@@ -117,7 +117,7 @@ func (o *Options) handleEvent(
 		return probe
 	case event.Kind == agentcli.BeforeTool:
 		// Claude Code writes the transcript of a fork only after the session has begun.
-		o.Governor.Recall(ctx, call, historyOf(event, call))
+		o.Governor.LoadHistory(ctx, call, historyOf(event, call))
 		return responseOf(o.Governor.Before(ctx, call))
 	case event.Kind == agentcli.AfterTool:
 		err = o.Governor.After(ctx, call, resultOf(event, reply))
@@ -134,7 +134,7 @@ func (o *Options) handleEvent(
 	}
 
 	if err != nil {
-		reply.Warning = "bizra could not record this event: " + record.Explain(err)
+		reply.Warning = "bizra could not record this event: " + record.ExplainFault(err)
 	}
 	return reply
 }

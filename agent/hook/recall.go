@@ -20,7 +20,7 @@ const historyBytesMax = 64 << 20
 // unknownTool replaces a call that a transcript lacks. The result of an unknown tool counts as outside text.
 const unknownTool = "an earlier call"
 
-// historyOf returns a reader of the transcript of a call's session, for [govern.Governor.Recall].
+// historyOf returns a reader of the transcript of a call's session, for [govern.Governor.LoadHistory].
 func historyOf(event *agentcli.Event, call *policy.Call) func(context.Context, func(govern.PastText)) bool {
 	return func(ctx context.Context, learn func(govern.PastText)) (complete bool) {
 		// A new session may have no transcript. The governor knows whether this one needs it.

@@ -177,7 +177,7 @@ func (l *transcriptLine) visitTexts(ofSubagent bool, read func(pastText)) {
 
 	ofPerson := !ofSubagent && !l.IsMeta && !l.IsSidechain && !l.IsCompactSummary
 	readMessage := func(message string) {
-		if typed := agentcli.Typed(message); typed != "" && ofPerson {
+		if typed := agentcli.TypedText(message); typed != "" && ofPerson {
 			read(pastText{prompt: typed})
 		}
 	}

@@ -64,12 +64,12 @@ func (e Excerpts) Excerpt(id string) (*Excerpt, error) {
 	return excerpt, nil
 }
 
-// Held returns the excerpts that can be reported, oldest first.
-func (e Excerpts) Held() []*Excerpt { return e.readAll(dirHeld, ExcerptTTL) }
+// ListHeld returns the excerpts that can be reported, oldest first.
+func (e Excerpts) ListHeld() []*Excerpt { return e.readAll(dirHeld, ExcerptTTL) }
 
-// Reported notes that a person has reported an excerpt. It returns the passages that the reports of this machine now
-// share. From then on, a [matcher] knows them. It is safe to repeat.
-func (e Excerpts) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
+// MarkReported notes that a person has reported an excerpt. It returns the passages that the reports of this machine
+// now share. From then on, a [matcher] knows them. It is safe to repeat.
+func (e Excerpts) MarkReported(excerpt *Excerpt) ([]pattern.Known, error) {
 	sent := *excerpt
 	sent.At = time.Now()
 	e.prune(dirReported, pattern.Lifetime, ExcerptsMax-1)
@@ -91,8 +91,8 @@ func (e Excerpts) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
 	return own, homefile.WriteJSON(e.settings.Path(fileOwn), own, true)
 }
 
-// Own returns the passages that the reports of this machine share, and that still cause questions.
-func (e Excerpts) Own() []pattern.Known {
+// OwnPassages returns the passages that the reports of this machine share, and that still cause questions.
+func (e Excerpts) OwnPassages() []pattern.Known {
 	var own []pattern.Known
 	if found, _ := homefile.ReadIfWhole(e.settings.Path(fileOwn), &own); !found {
 		return nil // a Matcher ignores a damaged file too
@@ -104,7 +104,7 @@ func (e Excerpts) Own() []pattern.Known {
 
 // IsReported reports whether a person has reported an excerpt.
 func (e Excerpts) IsReported(excerpt *Excerpt) bool {
-	return !homefile.Missing(e.path(dirReported, excerpt.Conversation+excerpt.Text))
+	return !homefile.IsMissing(e.path(dirReported, excerpt.Conversation+excerpt.Text))
 }
 
 // ForgetExpired deletes old excerpts. It ignores errors.

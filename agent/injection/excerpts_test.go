@@ -29,7 +29,7 @@ func TestExcerpts_AreBoundedAndExpire(t *testing.T) {
 			keepExcerpt(t, excerpts, fmt.Sprint(i), "chat", "text")
 			<-time.After(time.Second)
 		}
-		if held := excerpts.Held(); len(held) != ExcerptsMax || held[0].ID != "1" {
+		if held := excerpts.ListHeld(); len(held) != ExcerptsMax || held[0].ID != "1" {
 			t.Errorf("got %d excerpts, want the newest %d", len(held), ExcerptsMax)
 		}
 
@@ -56,13 +56,13 @@ func TestExcerpts_ReportedInFourConversationsMatchForOneWeek(t *testing.T) {
 		look := func() {
 			passage, _ := matcher.Match(excerpts.settings, numberedWords(5, 20))
 			asked = append(asked, passage.Asks)
-			if own := excerpts.Own(); (len(own) > 0) != passage.Asks {
+			if own := excerpts.OwnPassages(); (len(own) > 0) != passage.Asks {
 				t.Errorf("look %d lists %d own passages, want one only while it asks", len(asked), len(own))
 			}
 		}
 		for i, conversation := range []string{"a", "b", "c", "c", "d"} {
 			excerpt := keepExcerpt(t, excerpts, "id", conversation, fmt.Sprint(i, " ", numberedWords(1, 30)))
-			if _, err := excerpts.Reported(excerpt); err != nil {
+			if _, err := excerpts.MarkReported(excerpt); err != nil {
 				t.Fatal(err)
 			}
 			look()

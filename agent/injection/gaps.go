@@ -84,7 +84,7 @@ func (t *Tracker) storeGaps(ctx context.Context) {
 			memory := origin.NewMemory(origin.Key{}, tx.Origins(key)) // nothing is hashed
 			memory.AssumeGap()
 			memory.Learn(&origin.Observation{})
-			tx.Origins(key).Used(time.Now())
+			tx.Origins(key).MarkUsed(time.Now())
 			return nil
 		})
 		if err != nil {

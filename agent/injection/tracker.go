@@ -32,8 +32,8 @@ func NewTracker(home *homedir.Home) *Tracker {
 	return &Tracker{home: home, recent: &Recent{}, passages: &matcher{}, gaps: &gaps{}}
 }
 
-// With returns the same tracker under other settings of its home.
-func (t *Tracker) With(current *homedir.Home) *Tracker {
+// WithSettings returns the same tracker under other settings of its home.
+func (t *Tracker) WithSettings(current *homedir.Home) *Tracker {
 	return &Tracker{home: current, recent: t.recent, passages: t.passages, gaps: t.gaps}
 }
 
@@ -91,7 +91,7 @@ func (t *Tracker) updateMemory(ctx context.Context, conversation string, do func
 
 func editMemory(tx *store.Tx, active *settings.Settings, conversation string, do func(*origin.Memory)) {
 	do(memoryOf(tx, active, conversation))
-	tx.Origins(homefile.KeyOf(conversation)).Used(time.Now())
+	tx.Origins(homefile.KeyOf(conversation)).MarkUsed(time.Now())
 }
 
 func memoryOf(tx *store.Tx, active *settings.Settings, conversation string) *origin.Memory {

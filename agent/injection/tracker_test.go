@@ -73,7 +73,7 @@ func TestTracker_ForgetsIdleConversation(t *testing.T) {
 	governtest.WantVerdict(t, home, "at once", governtest.AttendedCommand(t, "s1", governtest.UploadOutside), effect.Ask)
 
 	governtest.UpdateStore(t, home, func(tx *store.Tx) {
-		tx.Origins(homefile.KeyOf("s1")).Used(time.Now().Add(-store.OriginsTTL - time.Minute))
+		tx.Origins(homefile.KeyOf("s1")).MarkUsed(time.Now().Add(-store.OriginsTTL - time.Minute))
 	})
 	injection.NewTracker(home.Home).ForgetIdle(t.Context())
 	governtest.WantVerdict(t, home, "after seven idle days", governtest.AttendedCommand(t, "s1", governtest.UploadOutside), effect.Allow)
@@ -89,7 +89,7 @@ func BenchmarkRating(b *testing.B) {
 			for i := range hashes / 2 {
 				page = fmt.Appendf(page, "w%x ", i)
 			}
-			check.NoError(b, home.Read(b.Context(), governtest.AttendedCommand(b, "s1", "gh issue list"), page))
+			check.NoError(b, home.TrackOutput(b.Context(), governtest.AttendedCommand(b, "s1", "gh issue list"), page))
 
 			call := governtest.AttendedCommand(b, "s1", governtest.UploadOutside+" https://mine.example https://new.example")
 			traced := policy.NewEvaluator(settings.DefaultPolicy()).Trace(call, home.Dir)

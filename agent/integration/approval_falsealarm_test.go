@@ -163,7 +163,7 @@ func TestFalseAlarm_CannotBeProlongedByAgent(t *testing.T) {
 	want("within the period", effect.Allow)
 
 	for _, waiting := range all {
-		check.NoError(t, h.Approvals().Withdraw(t.Context(), waiting), h.Approvals().KeepCopy(waiting))
+		check.NoError(t, h.Approvals().Withdraw(t.Context(), waiting), h.Approvals().SaveCopy(waiting))
 	}
 	want("after the end, with a file that the agent has put back", effect.Deny)
 }

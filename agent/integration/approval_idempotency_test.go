@@ -263,7 +263,7 @@ func TestKeyedCall_CopyBindsSignedInput(t *testing.T) {
 	request := region.findRequest(home, wantHeld(t, home, creditOf(t, "900.0", "ada"), ""))
 
 	kept := check.Must(approval.NewManager(home.Home).PendingCall(request.Call))
-	if got, _ := kept.Bound(); got != request.Bound {
+	if got, _ := kept.BoundFields(); got != request.Bound {
 		t.Errorf("the copy binds %s, but the region has %s", got, request.Bound)
 	}
 }

@@ -107,7 +107,7 @@ func approve(t *testing.T, n *nodetest.Node, h *governtest.Home, w *approval.Req
 	}
 
 	granted := client.Grant{AgentID: w.AgentID, Call: w.Call, Effects: w.Effects, Until: until, Once: once}
-	if bound, _ := w.Bound(); w.Sent.Attached {
+	if bound, _ := w.BoundFields(); w.Sent.Attached {
 		granted.Binding = sha256.Sum256([]byte(bound))
 	}
 	r, err := c.Approve(t.Context(), granted, client.Operator(n.Operator))

@@ -185,7 +185,7 @@ func (f *mcpFixture) approveOnce(denial string) {
 
 	until := time.Now().Add(time.Hour)
 	granted := client.Grant{AgentID: pending.AgentID, Call: pending.Call, Effects: pending.Effects, Until: until, Once: true}
-	if bound, _ := pending.Bound(); pending.Sent.Attached {
+	if bound, _ := pending.BoundFields(); pending.Sent.Attached {
 		granted.Binding = sha256.Sum256([]byte(bound))
 	}
 	receipt, err := c.Approve(t.Context(), granted, client.Operator(f.node.Operator))

@@ -229,7 +229,7 @@ func TestModelCall_RecordsDenialByLimit(t *testing.T) {
 
 	refusal, proof := governtest.LogLines(t, h)[1], readLedger(t, n)[1]
 	data, err := pci.Parse(homefile.Marshal(proof.data), pci.Limits{})
-	if differs := record.New(h.Home).Compare(refusal, record.LoggedIn(data)); err != nil || differs != "" || refusal.Rule != "tokens_per_day" {
+	if differs := record.New(h.Home).Compare(refusal, record.ReadLogFacts(data)); err != nil || differs != "" || refusal.Rule != "tokens_per_day" {
 		t.Errorf("the refusal %+v differs from its proof in %q: %v", refusal, differs, err)
 	}
 }

@@ -74,7 +74,7 @@ func TestStandIn_KeepsEffectsAndMatchesLog(t *testing.T) {
 		request.InputMax = responseTokens
 		governtest.MustAllowModelCall(t, h, request)
 		governtest.UpdateStore(t, h, func(tx *store.Tx) {
-			pending := record.ModelCalls(tx)[0]
+			pending := record.PendingModelCalls(tx)[0]
 			pending.Data.Meta.Description = strings.Repeat("x", size)
 			forgePendingCall(tx, pending)
 		})
@@ -87,7 +87,7 @@ func TestStandIn_KeepsEffectsAndMatchesLog(t *testing.T) {
 		}
 		data, err := policy.ParseInput(homefile.Marshal(proofs[0].data))
 		check.NoError(t, err)
-		if differs := cmp.Or(record.New(h.Home).Compare(governtest.LogLines(t, h)[0], record.LoggedIn(data)), gapsOf(t, h)); differs != "" {
+		if differs := cmp.Or(record.New(h.Home).Compare(governtest.LogLines(t, h)[0], record.ReadLogFacts(data)), gapsOf(t, h)); differs != "" {
 			t.Errorf("%s: log and ledger differ in %s", name, differs)
 		}
 	}

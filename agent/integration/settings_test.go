@@ -19,7 +19,7 @@ func TestGiveTo_KeepsRecordSetting(t *testing.T) {
 	check.NoError(t, home.Configure(func(config *settings.Config) { config.Record = settings.RecordFull }))
 
 	agent := settings.Standalone{AgentID: "bot", Key: fsmtest.Key("bot"), URL: region.node.URL, Document: region.document}
-	check.NoError(t, home.GiveTo(agent))
+	check.NoError(t, home.AssignTo(agent))
 	if home.Config.Record != settings.RecordFull {
 		t.Errorf("after a restart, record is %q, want %q", home.Config.Record, settings.RecordFull)
 	}

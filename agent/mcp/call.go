@@ -385,7 +385,7 @@ func (p *proxy) reportResult(ctx context.Context, r result) {
 	output := r.output.AppendCanonical(nil)
 	err := p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
 	if err != nil {
-		p.warn("failed to record the result of " + r.call.Tool + ": " + record.Explain(err))
+		p.warn("failed to record the result of " + r.call.Tool + ": " + record.ExplainFault(err))
 		return
 	}
 

@@ -47,7 +47,7 @@ func (s *Store) evaluateNote(ctx context.Context, note *client.Note) (*attempt, 
 	review.Attempt(ruled, func(line *store.LogLine) { line.Command = "store a memory in " + note.Scope }).DigestInput()
 
 	active, _ := review.Settings()
-	requests := approval.NewManager(s.home.With(active))
+	requests := approval.NewManager(s.home.WithSettings(active))
 	request, err := requests.MemoryRequest(s.agent, s.dir, note)
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (a *attempt) mustWait() bool {
 
 	// A team must be able to read the text. The region refuses the note, and keeps it as the request.
 	asksTeam := func(rule *effect.Rule) bool { return rule.ApproverTeam() != "" }
-	return a.ruled.Verdict == effect.Ask && !slices.ContainsFunc(a.ruled.Asking, asksTeam)
+	return a.ruled.Verdict == effect.Ask && !slices.ContainsFunc(a.ruled.ApprovalRules, asksTeam)
 }
 
 // requestApproval makes the note wait for a person. The error says why it cannot wait, for example because it was
@@ -96,5 +96,5 @@ func (a *attempt) requestApproval(ctx context.Context) (*Stored, error) {
 
 // forgetRequest forgets the request of a note that is stored, or that the region has denied.
 func (a *attempt) forgetRequest(ctx context.Context) error {
-	return errors.Join(a.requests.DropCopy(a.request), a.requests.SetMemoryPending(ctx, a.request, false))
+	return errors.Join(a.requests.DeleteCopy(a.request), a.requests.SetMemoryPending(ctx, a.request, false))
 }

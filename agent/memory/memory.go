@@ -175,7 +175,7 @@ func (s *Store) checkMember(ctx context.Context, region *client.Client, agentID,
 	command := "bizra agent teams " + format.Shell(agentID) + " " + strings.Join(append(agent.Teams, team), " ")
 
 	// The operator of a machine's own region is its user.
-	if s.home.TeamInvitation() == "" && s.home.Protected() {
+	if s.home.TeamInvitation() == "" && s.home.IsProtected() {
 		command += " --operator-key " + format.Shell(s.home.ApproverPath())
 	}
 	return fmt.Errorf("only members of team %s can store team memories: ask an operator of the region to run `%s`",
@@ -309,7 +309,7 @@ func (s *Store) erase(ctx context.Context, region *client.Client, me client.Send
 	if err := region.Forget(ctx, m.ID, me); err != nil {
 		return err
 	}
-	return approval.NewManager(s.home).DropMemoryRequests(m.Text)
+	return approval.NewManager(s.home).DeleteMemoryRequests(m.Text)
 }
 
 // readHere returns a memory, unless it belongs to another project.

@@ -142,7 +142,7 @@ func (s *Store) linkTo(target string) (link projectLink, err error) {
 	}
 
 	neverSeen := link == projectLink{} && s.projectDir(project) == ""
-	if neverSeen && homefile.Missing(dir) {
+	if neverSeen && homefile.IsMissing(dir) {
 		return link, fmt.Errorf("no current or former project found in %s: "+
 			"run `bizra memory search --all` to see your projects", dir)
 	}

@@ -32,8 +32,8 @@ func (o *Outbox) storeBreaker(agentID string, status *outcome.AgentStatus) {
 	}
 }
 
-// BreakerOpen reports whether an agent's circuit breaker is open, according to the region's last response.
-func (o *Outbox) BreakerOpen(agentID string) bool {
+// IsBreakerOpen reports whether an agent's circuit breaker is open, according to the region's last response.
+func (o *Outbox) IsBreakerOpen(agentID string) bool {
 	var closes time.Time
 	found, _ := homefile.ReadJSON(o.breakerPath(agentID), &closes) // the next receipt replaces a damaged file
 	return found && time.Now().Before(closes)
@@ -44,7 +44,7 @@ func (o *Outbox) OpenBreakers(ctx context.Context) (agentIDs []string) {
 	for _, key := range o.settings.Glob(settings.DirKeys, "*.key") {
 		agentID := strings.TrimSuffix(filepath.Base(key), ".key")
 		o.RefreshBreaker(ctx, agentID)
-		if o.BreakerOpen(agentID) {
+		if o.IsBreakerOpen(agentID) {
 			agentIDs = append(agentIDs, agentID)
 		}
 	}
@@ -53,7 +53,7 @@ func (o *Outbox) OpenBreakers(ctx context.Context) (agentIDs []string) {
 
 // RefreshBreaker asks the region about an open breaker, because an operator may have reset it.
 func (o *Outbox) RefreshBreaker(ctx context.Context, agentID string) {
-	if !o.BreakerOpen(agentID) {
+	if !o.IsBreakerOpen(agentID) {
 		return
 	}
 	if _, offline := o.readPauses(agentID); !offline {
@@ -61,9 +61,9 @@ func (o *Outbox) RefreshBreaker(ctx context.Context, agentID string) {
 	}
 }
 
-// Attended reports whether the region accepts a click as the approval of an agent's call. It asks the region unless the
-// agent is known to be attended, and returns false if the region does not respond.
-func (o *Outbox) Attended(ctx context.Context, agentID string) bool {
+// IsAttended reports whether the region accepts a click as the approval of an agent's call. It asks the region unless
+// the agent is known to be attended, and returns false if the region does not respond.
+func (o *Outbox) IsAttended(ctx context.Context, agentID string) bool {
 	known := o.lastAdmission(agentID)
 
 	// An invited workstation registers each agent as attended, before its first record.
@@ -75,14 +75,14 @@ func (o *Outbox) Attended(ctx context.Context, agentID string) bool {
 		return false
 	}
 
-	if o.settings.Refreshed().IsZero() {
+	if o.settings.LastRefresh().IsZero() {
 		o.refreshRulesWithTimeout(ctx)
 	}
 	return o.fetchAdmission(ctx, agentID).Attended
 }
 
-// isUnattended reports whether the region has confirmed that it accepts no click from an agent. Like [Outbox.Attended],
-// it returns false if the region has never responded.
+// isUnattended reports whether the region has confirmed that it accepts no click from an agent. Like
+// [Outbox.IsAttended], it returns false if the region has never responded.
 func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
 	if o.lastAdmission(agentID).Attended {
 		return false

@@ -32,9 +32,9 @@ func TestBreakerOpen_EndsAtClosingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOutbox(t)
 		check.NoError(t, homefile.WriteJSON(o.breakerPath("bot"), time.Now().Add(time.Minute), false))
-		check.Equal(t, o.BreakerOpen("bot"), true)
+		check.Equal(t, o.IsBreakerOpen("bot"), true)
 
 		<-time.After(time.Minute)
-		check.Equal(t, o.BreakerOpen("bot"), false)
+		check.Equal(t, o.IsBreakerOpen("bot"), false)
 	})
 }

@@ -246,7 +246,7 @@ func (o *Outbox) registrationProblem(agentID, publicKey string, registered wire.
 	advice := "ask an operator for an invitation code from `bizra invite workstation`, then run `bizra up --team CODE`"
 	if o.settings.IsStandalone() {
 		advice = "ask an operator for a new invitation code from `bizra invite agent`"
-	} else if homefile.Missing(o.settings.Path(settings.FileTeam)) {
+	} else if homefile.IsMissing(o.settings.Path(settings.FileTeam)) {
 		// The user is the operator of this region, or has set the hooks up by hand.
 		advice = "an operator must register a key that has never been revoked, " +
 			"using `bizra access register --owner OWNER " +

@@ -67,7 +67,7 @@ func (r *fakeRegion) openOutbox(t *testing.T, closed bool) *Outbox {
 	}
 	home, err := settings.OpenStandalone(t.TempDir(), agent)
 	check.NoError(t, err)
-	check.NoError(t, home.GiveTo(agent))
+	check.NoError(t, home.AssignTo(agent))
 
 	records := store.New(home.Dir)
 	t.Cleanup(records.Close)

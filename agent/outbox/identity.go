@@ -100,7 +100,7 @@ func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed
 		ageMax = refreshInterval
 	}
 	noResponse := o.identities.get(agentID).respondedAt.Equal(before.respondedAt)
-	if noResponse || time.Since(o.settings.Refreshed()).Abs() < ageMax {
+	if noResponse || time.Since(o.settings.LastRefresh()).Abs() < ageMax {
 		return false
 	}
 

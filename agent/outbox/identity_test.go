@@ -62,7 +62,7 @@ func (r *fakeRegistry) openOutbox(t *testing.T, dir string) *Outbox {
 
 	home, err := settings.OpenStandalone(dir, agent)
 	if err == nil {
-		err = home.GiveTo(agent)
+		err = home.AssignTo(agent)
 	}
 	if err != nil {
 		t.Fatal(err)

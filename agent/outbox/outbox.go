@@ -198,8 +198,8 @@ func (o *Outbox) CheckRoomFor(agent string) error {
 		items, agentID, problem)
 }
 
-// NotSubmitted returns the error for records that remain in the outbox. It wraps cause.
-func NotSubmitted(records int, cause error) error {
+// NotSubmittedError returns the error for records that remain in the outbox. It wraps cause.
+func NotSubmittedError(records int, cause error) error {
 	return fmt.Errorf("%s not submitted: %w", format.Count(records, "record is", "records are"), cause)
 }
 

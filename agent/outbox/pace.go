@@ -23,9 +23,9 @@ func SubmitConfig(nodes int) client.Config {
 	return client.Config{RetriesMax: max(nodes-1, 2), AttemptTimeout: attemptTimeout}
 }
 
-// Refreshed records the result of fetching the constitution, and returns the delay until the next fetch. backOnline
+// RecordRefresh records the result of fetching the constitution, and returns the delay until the next fetch. backOnline
 // reports that the region is responding again, so that records need not wait any longer.
-func (p *Pace) Refreshed(err error) (wait time.Duration, backOnline bool) {
+func (p *Pace) RecordRefresh(err error) (wait time.Duration, backOnline bool) {
 	backOnline = err == nil && p.refreshFailures > 0
 	wait = backOff(&p.refreshFailures, err)
 	if err == nil {
@@ -34,8 +34,8 @@ func (p *Pace) Refreshed(err error) (wait time.Duration, backOnline bool) {
 	return wait, backOnline
 }
 
-// Submitted records the result of a submission, and returns how long records must wait before the next one.
-func (p *Pace) Submitted(err error) time.Duration { return backOff(&p.submitFailures, err) }
+// RecordSubmission records the result of a submission, and returns how long records must wait before the next one.
+func (p *Pace) RecordSubmission(err error) time.Duration { return backOff(&p.submitFailures, err) }
 
 // backOff updates a count of consecutive failures with err, and returns the delay before the next attempt.
 func backOff(failures *int, err error) time.Duration {

@@ -23,7 +23,7 @@ func TestPace_BacksOffWithJitter(t *testing.T) {
 	down, seen := errors.New("no node is responding"), map[time.Duration]bool{}
 	var longest time.Duration
 	for range 200 {
-		wait := p.Submitted(down)
+		wait := p.RecordSubmission(down)
 		seen[wait], longest = true, max(longest, wait)
 		wantBetween(t, wait, pauseUnreachable, pauseUnreachableMax)
 	}
@@ -34,15 +34,15 @@ func TestPace_BacksOffWithJitter(t *testing.T) {
 	wantBetween(t, longest, pauseUnreachableMax/2, pauseUnreachableMax)
 
 	// A success resets the backoff.
-	check.Equal(t, p.Submitted(nil), 0)
-	check.Equal(t, p.Submitted(down), pauseUnreachable)
+	check.Equal(t, p.RecordSubmission(nil), 0)
+	check.Equal(t, p.RecordSubmission(down), pauseUnreachable)
 
-	wait, backOnline := p.Refreshed(down)
+	wait, backOnline := p.RecordRefresh(down)
 	check.Equal(t, wait, pauseUnreachable)
 	check.Equal(t, backOnline, false)
 
 	for _, want := range []bool{true, false} {
-		wait, backOnline := p.Refreshed(nil)
+		wait, backOnline := p.RecordRefresh(nil)
 		wantBetween(t, wait, refreshInterval-refreshJitter, refreshInterval)
 		check.Equal(t, backOnline, want)
 	}

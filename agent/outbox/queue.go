@@ -150,7 +150,7 @@ func (queue *sessionQueue) save(tx *store.Tx) {
 // error, it begins the pauses and returns nil.
 func (sub *submitter) prepareQueues(ctx context.Context, queues []*sessionQueue) []*sessionQueue {
 	if err := sub.fetchSigningState(ctx, queues); err != nil {
-		wait := sub.pace.Submitted(err)
+		wait := sub.pace.RecordSubmission(err)
 		sub.handleRequestFailure(queues, err, wait)
 		return nil
 	}

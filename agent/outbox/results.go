@@ -44,7 +44,7 @@ func (sub *submitter) handleResults(queue *sessionQueue, results []wire.ProofRes
 		matchesEnvelope := func(item *roundItem) bool { return item.Seq == settled.ID.Seq && !item.finished }
 		at := slices.IndexFunc(queue.items, matchesEnvelope)
 		// The result says nothing about a step that failed only because an earlier step in the chain did.
-		if at < 0 || settled.Follows {
+		if at < 0 || settled.Inherited {
 			continue
 		}
 

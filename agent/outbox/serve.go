@@ -123,7 +123,7 @@ func (o *Outbox) awaitItems(ctx context.Context, pause time.Duration, lazyUntil 
 // is back online or the constitution has changed.
 func (sub *submitter) refreshRules(ctx context.Context) (next time.Time, err error) {
 	policy, err := sub.settings.Refresh(ctx)
-	wait, backOnline := sub.pace.Refreshed(err)
+	wait, backOnline := sub.pace.RecordRefresh(err)
 	if err == nil {
 		// A new constitution may have lifted the limit that records wait for.
 		changed := sub.policy != nil && sub.policy.Hash != policy.Hash
@@ -219,13 +219,13 @@ func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 
 		left, countErr := o.Len()
 		if !errors.Is(err, durable.ErrBusy) {
-			return submitted, errors.Join(NotSubmitted(left, err), countErr)
+			return submitted, errors.Join(NotSubmittedError(left, err), countErr)
 		}
 		if countErr != nil || left == 0 {
 			return 0, countErr
 		}
 		if err := periodic.Sleep(ctx, drainLockPoll); err != nil {
-			return 0, NotSubmitted(left, fmt.Errorf("%w: %w", durable.ErrBusy, err))
+			return 0, NotSubmittedError(left, fmt.Errorf("%w: %w", durable.ErrBusy, err))
 		}
 	}
 }

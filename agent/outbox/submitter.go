@@ -385,7 +385,7 @@ func (sub *submitter) sendEnvelopes(ctx context.Context, queues []*sessionQueue)
 	sub.store.Reached("sent")
 
 	// An error says nothing about the envelopes: an earlier attempt may have recorded them.
-	wait := sub.pace.Submitted(err)
+	wait := sub.pace.RecordSubmission(err)
 	if err != nil {
 		sub.handleRequestFailure(queues, errors.Join(err, context.Cause(ctx)), wait)
 	}

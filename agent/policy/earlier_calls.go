@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 )
 
-// AsEarlier returns a call that has succeeded, as the conditions of later calls see it.
-func (e *Evaluator) AsEarlier(c *Call, at time.Time) condition.EarlierCall {
+// ToEarlierCall returns a call that has succeeded, as the conditions of later calls see it.
+func (e *Evaluator) ToEarlierCall(c *Call, at time.Time) condition.EarlierCall {
 	var names []string
 	if declared := e.Declare(c).Declared; declared != nil {
 		names = declared.Keep

@@ -17,14 +17,14 @@ import (
 // Environment describes where and when a call was made, for [Evaluator.Simulate]. The zero value is this machine and
 // this user, as the hook sees them.
 type Environment struct {
-	Home    string    // the user's home directory
-	Own     string    // the home of the agents; with "", the guard knows only ~/.bizra
-	Project string    // the project's root; with "", it is looked up on the disk
-	View    disk.View // differences from the disk
+	Home      string    // the user's home directory
+	BizraHome string    // the home of the agents; with "", the guard knows only ~/.bizra
+	Project   string    // the project's root; with "", it is looked up on the disk
+	View      disk.View // differences from the disk
 
 	Who     *effect.Who             // with nil, every rule that names agents applies
 	Now     time.Time               // zero is the present
-	Earlier []condition.EarlierCall // see [Evaluator.AsEarlier]
+	Earlier []condition.EarlierCall // see [Evaluator.ToEarlierCall]
 
 	// Rate rates targets by where the conversation has seen them. With nil, no target is rated.
 	Rate func([]origin.Target) origin.Rating
@@ -70,19 +70,19 @@ func (env Environment) GuardCall(c *Call) guard.Call {
 		Declared: c.Declared,
 		Writes:   c.Writes,
 		Destroys: c.Destroys,
-		Own:      env.Own,
+		Own:      env.BizraHome,
 		View:     env.View,
 	}
 }
 
-// localGuardCall returns the guard's input for a call on this machine. bizraHome is [Facts.Own].
+// localGuardCall returns the guard's input for a call on this machine. bizraHome is [Facts.BizraHome].
 func localGuardCall(c *Call, bizraHome string) guard.Call {
 	absolute, _ := filepath.Abs(bizraHome) // without a working directory, the guard knows only ~/.bizra
-	return Environment{Own: absolute}.GuardCall(c)
+	return Environment{BizraHome: absolute}.GuardCall(c)
 }
 
 // EvaluateByDefault evaluates a tool call against the built-in rules, for a machine whose own cannot be read. bizraHome
-// is [Facts.Own].
+// is [Facts.BizraHome].
 func EvaluateByDefault(call *Call, bizraHome string) *Ruling {
 	return new(NewEvaluator(settings.DefaultPolicy()).EvaluateAnonymous(localGuardCall(call, bizraHome)))
 }

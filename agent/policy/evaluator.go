@@ -99,13 +99,13 @@ func (e *Evaluator) RepeatRule(call effect.Call) *effect.Rule {
 // Facts is what the rules know about a call that an agent makes now, besides the call itself. The functions are called
 // only if the call needs them.
 type Facts struct {
-	Own         string      // the home of the agents, which the guard protects
+	BizraHome   string      // the home of the agents, which the guard protects
 	Project     string      // root of the call's project
 	Who         *effect.Who // with nil, every rule that names agents applies
 	BreakerOpen bool
 	Now         time.Time
 
-	// Earlier returns the earlier calls of the conversation; see [Evaluator.AsEarlier].
+	// Earlier returns the earlier calls of the conversation; see [Evaluator.ToEarlierCall].
 	Earlier func() ([]condition.EarlierCall, error)
 	// Rate rates targets by where the conversation has seen them. With nil, no target is rated.
 	Rate func([]origin.Target) (origin.Rating, error)
@@ -137,7 +137,7 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 	seen := map[string]bool{}
 
 	// The guard reports each suspected secret here. Collect them, so that a person can declare them false alarms.
-	guardCall := localGuardCall(call, facts.Own)
+	guardCall := localGuardCall(call, facts.BizraHome)
 	guardCall.FalseAlarm = func(found secret.Credential) bool {
 		if !seen[found.Value] {
 			seen[found.Value] = true
@@ -157,7 +157,7 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 	// Later conditions may read this call, but its arguments are not stored if they may quote a memory.
 	if len(e.historyRules) > 0 {
 		ruled.Keep = true
-		if args := e.AsEarlier(call, facts.Now).Args; !ruled.Private && args.Kind() == pci.ObjectKind {
+		if args := e.ToEarlierCall(call, facts.Now).Args; !ruled.Private && args.Kind() == pci.ObjectKind {
 			ruled.KeptArguments = args.Canonical()
 		}
 	}
@@ -189,7 +189,7 @@ func (e *Evaluator) EvaluateAnonymous(call guard.Call) Ruling {
 	return e.evaluateToolCall(&subject{Facts: facts, project: call.Project}, call)
 }
 
-// Trace follows a tool call on this machine to the places that it reads and reaches. bizraHome is [Facts.Own].
+// Trace follows a tool call on this machine to the places that it reads and reaches. bizraHome is [Facts.BizraHome].
 func (e *Evaluator) Trace(call *Call, bizraHome string) *origin.Call {
 	return e.trace(localGuardCall(call, bizraHome), call.FromSDK())
 }

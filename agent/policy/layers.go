@@ -208,8 +208,8 @@ func (ev *evaluation) tightenRuling(rules []effect.Rule, decision *effect.Decisi
 	ruled := &ev.ruled
 	for _, i := range decision.Asking {
 		isSame := func(other *effect.Rule) bool { return settings.SameRule(other, &rules[i]) }
-		if !slices.ContainsFunc(ruled.Asking, isSame) {
-			ruled.Asking = append(ruled.Asking, &rules[i])
+		if !slices.ContainsFunc(ruled.ApprovalRules, isSame) {
+			ruled.ApprovalRules = append(ruled.ApprovalRules, &rules[i])
 		}
 	}
 	if !decision.Verdict.Stricter(ruled.Verdict) {

@@ -17,14 +17,14 @@ import (
 
 // Ruling is what the rules say about a call, and why.
 type Ruling struct {
-	Verdict effect.Verdict
-	Rule    string         // name of the rule that decided; "" if none did
-	Message string         // message of the rule, followed by Problem; may be ""
-	Problem string         // a sentence, if the rule applies because its condition or its limit failed
-	Part    string         // part of the call that the rule matched
-	Main    *effect.Effect // effect that the rule matched, otherwise the most severe one; nil without effects
-	Policy  string         // hash of the constitution that decided
-	Asking  []*effect.Rule // of all layers; an approval must satisfy each
+	Verdict       effect.Verdict
+	Rule          string         // name of the rule that decided; "" if none did
+	Message       string         // message of the rule, followed by Problem; may be ""
+	Problem       string         // a sentence, if the rule applies because its condition or its limit failed
+	Part          string         // part of the call that the rule matched
+	Main          *effect.Effect // effect that the rule matched, otherwise the most severe one; nil without effects
+	Policy        string         // hash of the constitution that decided
+	ApprovalRules []*effect.Rule // of all layers; an approval must satisfy each
 
 	// Forbidden says that a deny rule of the federation or the region applies, and not just a limit. Only that costs
 	// reputation, because a stranger may have written a project's rules.
@@ -170,12 +170,12 @@ func (r *Ruling) Limits() []*effect.Rule {
 }
 
 // RegionalRules returns the rules that need the region: those that require approval, and the limits.
-func (r *Ruling) RegionalRules() []*effect.Rule { return slices.Concat(r.Asking, r.Limits()) }
+func (r *Ruling) RegionalRules() []*effect.Rule { return slices.Concat(r.ApprovalRules, r.Limits()) }
 
 // MayNeedApproval reports whether a rule requires an approval, now or once its limit is reached.
 func (r *Ruling) MayNeedApproval() bool {
 	asks := func(rule *effect.Rule) bool { return rule.Decision == effect.Ask }
-	return len(r.Asking) > 0 || slices.ContainsFunc(r.Limits(), asks)
+	return len(r.ApprovalRules) > 0 || slices.ContainsFunc(r.Limits(), asks)
 }
 
 // ApproverTeam returns the team whose signature a rule may demand, or "".

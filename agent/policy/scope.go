@@ -23,7 +23,7 @@ type Scope struct {
 // Covers reports whether a tool call is within a scope: no other rule matches it, and it stays in the project. The call
 // may name files of other projects only if the rule is about such files.
 func (e *Evaluator) Covers(scope Scope, call *Call, facts *Facts) bool {
-	guardCall := localGuardCall(call, facts.Own)
+	guardCall := localGuardCall(call, facts.BizraHome)
 	guardCall.FalseAlarm = facts.IsFalseAlarm
 
 	staysInProject := true
@@ -50,7 +50,7 @@ func (e *Evaluator) Covers(scope Scope, call *Call, facts *Facts) bool {
 	isOtherRule := func(rule *effect.Rule) bool {
 		return rule.Name != scope.Rule || !settings.SameMatch(rule.Match, scope.Match)
 	}
-	return staysInProject && ruled.Verdict != effect.Deny && !slices.ContainsFunc(ruled.Asking, isOtherRule)
+	return staysInProject && ruled.Verdict != effect.Deny && !slices.ContainsFunc(ruled.ApprovalRules, isOtherRule)
 }
 
 // coversPath reports whether a call within the scope may name a path, or run a program in it.
@@ -63,9 +63,9 @@ func (s *Scope) coversPath(path string, runsThere bool) bool {
 	}
 
 	// A file that does not exist yet belongs to the project of the nearest directory that does.
-	for homefile.Missing(path) && path != filepath.Dir(path) {
+	for homefile.IsMissing(path) && path != filepath.Dir(path) {
 		path = filepath.Dir(path)
 	}
 	project := settings.RealProject(path)
-	return project == s.Project || project == settings.UserHomeDir() || homefile.Missing(project+"/.git")
+	return project == s.Project || project == settings.UserHomeDir() || homefile.IsMissing(project+"/.git")
 }

@@ -200,7 +200,7 @@ func TestInventedArguments_NeverRelaxVerdict(t *testing.T) {
 
 // checkCommand evaluates a shell command in a directory. For own, see [Environment].
 func (e *Evaluator) checkCommand(command, dir, own string) Ruling {
-	call := Environment{Own: own}.GuardCall(&Call{Tool: "Bash", Dir: dir})
+	call := Environment{BizraHome: own}.GuardCall(&Call{Tool: "Bash", Dir: dir})
 	call.Input = map[string]any{"command": command}
 	return e.EvaluateAnonymous(call)
 }

@@ -26,10 +26,10 @@ type Attempt struct {
 	WriteAhead bool
 
 	// Package approval sets these.
-	Awaits  ApprovalRequest // nil unless the attempt is denied until a person approves it
-	Refused bool            // the ledger has a step of the attempt that did not let it run
-	Ticket  *Ticket         // nil unless the region has allowed the attempt's step
-	Shares  string          // record of the first integration's call, whose approval or count covers this attempt
+	Awaits       ApprovalRequest // nil unless the attempt is denied until a person approves it
+	Refused      bool            // the ledger has a step of the attempt that did not let it run
+	Ticket       *Ticket         // nil unless the region has allowed the attempt's step
+	SharedRecord string          // record of the first integration's call, whose approval or count covers this attempt
 
 	settings       *settings.Settings
 	unusedSessions []unusedSession

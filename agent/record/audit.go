@@ -33,7 +33,7 @@ func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.A
 	data.Meta.Audit = verdict
 	data.Meta.Result = store.ResultDone
 
-	return line.ID, r.Try(ctx, call, func(ctx context.Context) error {
+	return line.ID, r.RunLogged(ctx, call, func(ctx context.Context) error {
 		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
 			tx.Log(line)
 			return r.Complete(tx, pending, &store.LogLine{Result: store.ResultDone}, data.Step())

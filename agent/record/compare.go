@@ -50,8 +50,8 @@ func logDigest(active *settings.Settings, line *store.LogLine) string {
 	return active.KeyedDigest("log", string(homefile.Marshal(fields)))[:logDigestDigits]
 }
 
-// Logged has the facts about a log record that a proof contains.
-type Logged struct {
+// LogFacts has the facts about a log record that a proof contains.
+type LogFacts struct {
 	ID       string // of the record
 	At       string // time of the call
 	homeID   string // beginning of the session's name, which differs between homes
@@ -60,13 +60,13 @@ type Logged struct {
 	Click    bool   // the user approved the call in the agent CLI
 	response string // see [ResponseDigest]
 
-	Verdict outcome.Verdict // of the proof's entry; [LoggedIn] does not know it
+	Verdict outcome.Verdict // of the proof's entry; [ReadLogFacts] does not know it
 
 	lacksSignedApproval bool // it records a call that neither used a signed approval nor waited for one
 }
 
-// LoggedIn extracts what a proof's data says about a log record. The ID is "" if the proof refers to none.
-func LoggedIn(data pci.Value) Logged {
+// ReadLogFacts extracts what a proof's data says about a log record. The ID is "" if the proof refers to none.
+func ReadLogFacts(data pci.Value) LogFacts {
 	meta := wire.ReadCallMeta(data)
 	homeID, _, _ := strings.Cut(strings.TrimPrefix(data.At("session").String(), "hook-"), "-")
 
@@ -76,7 +76,7 @@ func LoggedIn(data pci.Value) Logged {
 	hasSignedApproval := approvalID != "" && !click
 	_, isCall := data.Get("effects")
 
-	return Logged{
+	return LogFacts{
 		ID:                  meta.Log.ID,
 		At:                  meta.At,
 		homeID:              homeID,
@@ -89,12 +89,12 @@ func LoggedIn(data pci.Value) Logged {
 }
 
 // mayHaveRun reports whether the proof has a result, other than that its call did not run.
-func (l Logged) mayHaveRun() bool {
+func (l LogFacts) mayHaveRun() bool {
 	return l.Result != "" && l.Result != outbox.ResultNone && l.Result != store.ResultBlocked
 }
 
 // Compare returns the name of the first part of a log record that differs from its proof, or "" if they agree.
-func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
+func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
 	switch {
 	case proof.ID != record.ID || proof.Digest != logDigest(r.home.Settings, record):
 		return "call or decision"
@@ -123,8 +123,8 @@ func contradictsVerdict(record *store.LogLine, verdict outcome.Verdict) bool {
 	return hasAny && !hasThis
 }
 
-// Unproven returns the ids of the records whose proofs are not in the ledger yet.
-func (r *Recorder) Unproven() (map[string]bool, error) {
+// UnsubmittedIDs returns the ids of the records whose proofs are not in the ledger yet.
+func (r *Recorder) UnsubmittedIDs() (map[string]bool, error) {
 	ids := map[string]bool{}
 	err := r.home.Store.View(func(tx *store.Tx) {
 		for _, pending := range tx.AllPending() {
@@ -170,7 +170,7 @@ func (r *Recorder) CompareLog(
 	if err := run.readLog(); err != nil {
 		return 0, nil, err
 	}
-	unsubmitted, err := r.Unproven()
+	unsubmitted, err := r.UnsubmittedIDs()
 	if err != nil {
 		return 0, nil, err
 	}
@@ -251,7 +251,7 @@ func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
 			break
 		}
 
-		proof := LoggedIn(entry.Data)
+		proof := ReadLogFacts(entry.Data)
 		proof.Verdict = entry.Verdict
 		isOwn := proof.ID != "" && proof.homeID == homeID
 		inPeriod := c.oldestLogged <= proof.At && proof.At <= c.began

@@ -29,7 +29,7 @@ func TestCompare_DetectsApprovalAddedToLog(t *testing.T) {
 		data, err := pci.FromGo(map[string]any{"effects": []any{}, "approval": c.approval, "meta": meta})
 		check.NoError(t, err)
 
-		if got := New(home).Compare(record, LoggedIn(data)); got != c.differs {
+		if got := New(home).Compare(record, ReadLogFacts(data)); got != c.differs {
 			t.Errorf("%s: the log differs from the proof in %q, want %q", name, got, c.differs)
 		}
 	}
@@ -41,7 +41,7 @@ func TestCompare_DetectsChangedVerdict(t *testing.T) {
 	home := newHome(t)
 	record := &store.LogLine{ID: store.NewID(), Proofs: []store.Proof{{Verdict: "allow"}}}
 	for verdict, want := range map[outcome.Verdict]string{"allow": "", "deny": "verdict"} {
-		proof := Logged{ID: record.ID, Digest: logDigest(home.Settings, record), Verdict: verdict}
+		proof := LogFacts{ID: record.ID, Digest: logDigest(home.Settings, record), Verdict: verdict}
 		if got := New(home).Compare(record, proof); got != want {
 			t.Errorf("with the verdict %s, the log differs in %q, want %q", verdict, got, want)
 		}
@@ -53,7 +53,7 @@ func TestCompare_DetectsDenialAddedToLog(t *testing.T) {
 	home := newHome(t)
 	record := &store.LogLine{ID: store.NewID(), Decision: effect.Deny, Overruled: &store.Ruling{}}
 	for result, want := range map[string]string{store.ResultBlocked: "", store.ResultDone: "call or decision"} {
-		proof := Logged{ID: record.ID, Digest: logDigest(home.Settings, record), Result: result}
+		proof := LogFacts{ID: record.ID, Digest: logDigest(home.Settings, record), Result: result}
 		if got := New(home).Compare(record, proof); got != want {
 			t.Errorf("with the result %s, the log differs in %q, want %q", result, got, want)
 		}
@@ -82,21 +82,21 @@ func TestCompare_BindsRecordToProof(t *testing.T) {
 	record := &store.LogLine{
 		ID: store.NewID(), Approval: outcome.ApprovalClick, Result: store.ResultDone, Response: &wire.ModelResponse{},
 	}
-	matching := Logged{
+	matching := LogFacts{
 		ID: record.ID, Digest: logDigest(r.home.Settings, record),
 		Click: true, Result: store.ResultDone, response: ResponseDigest(record.Response),
 	}
 
 	for name, c := range map[string]struct {
-		change func(*Logged)
+		change func(*LogFacts)
 		want   string
 	}{
-		"the same":         {func(*Logged) {}, ""},
-		"another ID":       {func(p *Logged) { p.ID = "other" }, "call or decision"},
-		"another digest":   {func(p *Logged) { p.Digest = "other" }, "call or decision"},
-		"no click":         {func(p *Logged) { p.Click = false }, "approval"},
-		"another result":   {func(p *Logged) { p.Result = store.ResultFailed }, "result"},
-		"another response": {func(p *Logged) { p.response = "other" }, "answer"},
+		"the same":         {func(*LogFacts) {}, ""},
+		"another ID":       {func(p *LogFacts) { p.ID = "other" }, "call or decision"},
+		"another digest":   {func(p *LogFacts) { p.Digest = "other" }, "call or decision"},
+		"no click":         {func(p *LogFacts) { p.Click = false }, "approval"},
+		"another result":   {func(p *LogFacts) { p.Result = store.ResultFailed }, "result"},
+		"another response": {func(p *LogFacts) { p.response = "other" }, "answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			proof := matching

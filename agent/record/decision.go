@@ -40,7 +40,7 @@ func (r *Recorder) Store(ctx context.Context, att *Attempt, verdict effect.Verdi
 func (r *Recorder) storeUnlessDuplicate(tx *store.Tx, att *Attempt, keys dedupKeys, decided decision) error {
 	first := r.findFirstIntegration(tx, att)
 	// The attempt relies on the approval of another integration's call, which is no longer available to it.
-	if att.Shares != "" && (first == nil || first.Record != att.Shares) {
+	if att.SharedRecord != "" && (first == nil || first.Record != att.SharedRecord) {
 		return ErrOvertaken
 	}
 	// An allowed call shares the first integration's record, unless it already has its own step in the ledger.

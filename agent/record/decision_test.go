@@ -12,7 +12,7 @@ func TestStoreToolCall_SharesOnlyNamedPendingCall(t *testing.T) {
 	first := allowedAttempt(r, refundCall(hookEvent)).Pending
 	storeSharing := func(record string) error {
 		second := allowedAttempt(r, refundCall("begin"))
-		second.Shares = record
+		second.SharedRecord = record
 		return r.StoreToolCall(t.Context(), second, effect.Allow, "")
 	}
 	check.ErrorIs(t, storeSharing(first.Record), ErrOvertaken) // it is not pending

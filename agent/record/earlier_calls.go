@@ -51,7 +51,7 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 
 	probe := r.newUnevaluatedAttempt(call)
 	err := r.home.Store.View(func(tx *store.Tx) {
-		stored, complete = tx.Earlier(call.Session)
+		stored, complete = tx.EarlierCalls(call.Session)
 		first = r.findFirstIntegration(tx, probe)
 	})
 	if err != nil {

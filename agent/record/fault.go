@@ -19,8 +19,8 @@ func IsDiskFull(fault error) bool {
 	return errors.Is(fault, syscall.ENOSPC) || errors.Is(fault, syscall.EDQUOT)
 }
 
-// Explain describes a fault and how to fix it.
-func Explain(fault error) string {
+// ExplainFault describes a fault and how to fix it.
+func ExplainFault(fault error) string {
 	if IsDiskFull(fault) {
 		return "the disk that bizra writes to is full: free up disk space"
 	}
@@ -173,7 +173,7 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, admission
 	_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
 }
 
-// ExplainUnsent returns the message for a model request that is denied because of a fault.
-func ExplainUnsent(fault error) string {
-	return "bizra blocked this request because it can't be recorded: " + Explain(fault)
+// ExplainBlockedRequest returns the message for a model request that is denied because of a fault.
+func ExplainBlockedRequest(fault error) string {
+	return "bizra blocked this request because it can't be recorded: " + ExplainFault(fault)
 }

@@ -95,8 +95,8 @@ func decodeToolCalls(rows []store.Pending) []*Pending {
 	return decodePending(slices.DeleteFunc(rows, func(row store.Pending) bool { return row.Key == ModelKey }))
 }
 
-// ModelCalls returns the pending calls of models.
-func ModelCalls(tx *store.Tx) []*Pending { return decodePending(tx.PendingWithKey(ModelKey)) }
+// PendingModelCalls returns the pending calls of models.
+func PendingModelCalls(tx *store.Tx) []*Pending { return decodePending(tx.PendingWithKey(ModelKey)) }
 
 // readPending returns a call if it is still pending, and otherwise nil.
 func readPending(tx *store.Tx, key, record string) *Pending {

@@ -60,8 +60,8 @@ func (t *Text) addTo(step *outbox.StepData) json.RawMessage {
 	return step.Attach(t.Full)
 }
 
-// DigestBecause returns meta.record for a text that is not sent. obstacle may be "".
-func DigestBecause(obstacle string) string {
+// DigestRecordNote returns meta.record for a text that is not sent. obstacle may be "".
+func DigestRecordNote(obstacle string) string {
 	if obstacle == "" {
 		return settings.RecordDigest
 	}
@@ -160,7 +160,7 @@ func (r *Recorder) newCallMeta(att *Attempt) wire.CallMeta {
 	call := att.Call
 	host, _ := os.Hostname() // the field is optional
 	meta := wire.CallMeta{
-		Record:         DigestBecause(att.Ruling.Sent.Obstacle),
+		Record:         DigestRecordNote(att.Ruling.Sent.Obstacle),
 		At:             att.Line.At,
 		Event:          call.Event,
 		Call:           call.ID,
@@ -221,8 +221,8 @@ func (p *Pending) suspendedStepData(reason string) *outbox.StepData {
 	return &data
 }
 
-// Ended returns the data of the step that gets the result of a call. Usually that is the call's only step.
-func (p *Pending) Ended() *outbox.StepData {
+// FinalStepData returns the data of the step that gets the result of a call. Usually that is the call's only step.
+func (p *Pending) FinalStepData() *outbox.StepData {
 	switch {
 	case p.InLedger():
 		// The step names the call's line in the log, because the call's own proof has no result to compare with.
@@ -241,14 +241,14 @@ func (p *Pending) Ended() *outbox.StepData {
 
 // resultStep returns the step that records a finished tool call.
 func (p *Pending) resultStep(logged *store.LogLine, output Text) store.Step {
-	data := p.Ended()
+	data := p.FinalStepData()
 	data.Meta.Result = logged.Result
 	data.Meta.TookMillis = logged.Millis
 	data.Meta.Wasted = logged.Wasted
 	data.Meta.InputChanged = p.InputChanged
 	data.Meta.Output = output.addTo(data)
 	if output.Obstacle != "" {
-		data.Meta.Record = strings.TrimPrefix(data.Meta.Record+"; output: "+DigestBecause(output.Obstacle), "; ")
+		data.Meta.Record = strings.TrimPrefix(data.Meta.Record+"; output: "+DigestRecordNote(output.Obstacle), "; ")
 	}
 	return data.Step()
 }
@@ -286,7 +286,7 @@ func (p *Pending) inferResult(findRefusal RefusalFinder) (result, reason string)
 func (p *Pending) unreportedStep(result, reason string) store.Step {
 	data := p.suspendedStepData(reason)
 	if p.InLedger() {
-		data = p.Ended()
+		data = p.FinalStepData()
 	}
 
 	data.Meta.Result = result

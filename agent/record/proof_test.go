@@ -80,7 +80,7 @@ func TestFullRecord_OmitsMemoryInToolCall(t *testing.T) {
 				switch {
 				case d.Verdict != effect.Allow:
 				case event == policy.EventGateway:
-					err = h.AfterPassed(t.Context(), policy.Call{Agent: "a", Session: "s", ID: "1", Event: event}, result)
+					err = h.AfterGatewayCall(t.Context(), policy.Call{Agent: "a", Session: "s", ID: "1", Event: event}, result)
 				default:
 					err = h.After(t.Context(), &call, result)
 				}

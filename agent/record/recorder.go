@@ -47,8 +47,9 @@ func (r *Recorder) With(current *homedir.Home) *Recorder {
 	return &Recorder{home: current, processState: r.processState}
 }
 
-// Try runs work with the deadline [Timeout]. If it fails, Try logs the error with the agent, session and name of event.
-func (r *Recorder) Try(ctx context.Context, event *policy.Call, work func(context.Context) error) error {
+// RunLogged runs work with the deadline [Timeout]. If it fails, Try logs the error with the agent, session and name of
+// event.
+func (r *Recorder) RunLogged(ctx context.Context, event *policy.Call, work func(context.Context) error) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()

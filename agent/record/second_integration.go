@@ -23,9 +23,9 @@ import (
 // Two integrations may see one call: an agent CLI's hook, and the gateway, an SDK's adapter or the MCP proxy. Each
 // evaluates it. If the second one allows it, the first one's pending call is its only record.
 
-// FirstIntegration returns the pending call of another integration with the id, the tool and the input of an attempt,
-// or nil.
-func (r *Recorder) FirstIntegration(att *Attempt) (first *Pending, err error) {
+// LoadFirstIntegration returns the pending call of another integration with the id, the tool and the input of an
+// attempt, or nil.
+func (r *Recorder) LoadFirstIntegration(att *Attempt) (first *Pending, err error) {
 	err = r.home.Store.View(func(tx *store.Tx) { first = r.findFirstIntegration(tx, att) })
 	return first, err
 }
@@ -65,7 +65,7 @@ func (r *Recorder) ConversationOf(call *policy.Call) string {
 		return call.ConversationName()
 	}
 
-	first, err := r.FirstIntegration(r.newUnevaluatedAttempt(call))
+	first, err := r.LoadFirstIntegration(r.newUnevaluatedAttempt(call))
 	if err != nil || first == nil {
 		return call.ConversationName()
 	}
@@ -165,16 +165,16 @@ func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 
 	for _, first := range slices.Backward(offered) {
 		sameProgram := first.Agent == att.Pending.Agent || first.Data.Meta.Dir == att.Pending.Data.Meta.Dir
-		if sameProgram && !first.IsForAnother(att.Call) && r.matchesModelArguments(att.Call, first.Arguments) {
+		if sameProgram && !first.IsForOtherConversation(att.Call) && r.matchesModelArguments(att.Call, first.Arguments) {
 			return first
 		}
 	}
 	return nil
 }
 
-// IsForAnother reports whether the pending call was submitted ahead for a different conversation or context than an
-// SDK's call has. It compares only what both integrations know.
-func (p *Pending) IsForAnother(call *policy.Call) bool {
+// IsForOtherConversation reports whether the pending call was submitted ahead for a different conversation or context
+// than an SDK's call has. It compares only what both integrations know.
+func (p *Pending) IsForOtherConversation(call *policy.Call) bool {
 	if p.Request == nil {
 		return false
 	}
@@ -197,9 +197,9 @@ func (p *Pending) IsForAnother(call *policy.Call) bool {
 	return err == nil && len(call.Context.Fields()) > 0 && facts.Canonical() != call.Context.Canonical()
 }
 
-// MatchesWritten reports whether call is the one that a model wrote as tool and written, although a framework or CLI
+// MatchesModelCall reports whether call is the one that a model wrote as tool and written, although a framework or CLI
 // may have added defaults or renamed it.
-func (r *Recorder) MatchesWritten(call *policy.Call, tool string, written pci.Value) bool {
+func (r *Recorder) MatchesModelCall(call *policy.Call, tool string, written pci.Value) bool {
 	active := r.home.Settings
 	sameCall := call.HasTool(tool) && r.matchesModelArguments(call, argumentDigests(active, written, nil))
 	return sameCall || matchDigest(active, tool, written) == matchDigest(active, call.Tool, call.Input)

@@ -56,7 +56,7 @@ func TestFirstIntegration_MatchesOnlySameCall(t *testing.T) {
 			c.change(first, second)
 			savePending(t, r, first)
 
-			found, err := r.FirstIntegration(allowedAttempt(r, second))
+			found, err := r.LoadFirstIntegration(allowedAttempt(r, second))
 			check.NoError(t, err)
 			check.Equal(t, found != nil, c.want)
 		})
@@ -86,15 +86,15 @@ func TestIsForAnother_ComparesConversationAndContext(t *testing.T) {
 	} {
 		t.Run(request, func(t *testing.T) {
 			pending := &Pending{Request: []byte(request)}
-			check.Equal(t, pending.IsForAnother(call), want)
+			check.Equal(t, pending.IsForOtherConversation(call), want)
 		})
 	}
 }
 
 func TestMatchesWritten_RequiresSameTool(t *testing.T) {
 	r, call := newRecorder(t), refundCall(sdkEvent)
-	check.Equal(t, r.MatchesWritten(call, "refund", call.Input), true)
-	check.Equal(t, r.MatchesWritten(call, "pay", call.Input), false)
+	check.Equal(t, r.MatchesModelCall(call, "refund", call.Input), true)
+	check.Equal(t, r.MatchesModelCall(call, "pay", call.Input), false)
 }
 
 func TestFindGatewayCall_RequiresSameAgent(t *testing.T) {

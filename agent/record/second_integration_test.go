@@ -29,7 +29,7 @@ func TestTwoIntegrations_ProxyKnowsPromptsOfHook(t *testing.T) {
 	h := governtest.NewHome(t, "http://127.0.0.1:1")
 	hook, proxy := governtest.CallAtTwoIntegrations(t, "proxy", "get_issue")
 	check.NoError(t, h.Prompt(t.Context(), record.Session{ID: hook.Session}, "Invite ada@shop.example."),
-		h.Read(t.Context(), hook, []byte(governtest.UntrustedText)), h.Read(t.Context(), proxy, []byte(governtest.UntrustedText)))
+		h.TrackOutput(t.Context(), hook, []byte(governtest.UntrustedText)), h.TrackOutput(t.Context(), proxy, []byte(governtest.UntrustedText)))
 
 	hook, proxy = governtest.CallAtTwoIntegrations(t, "proxy", "create_event")
 	hook.Input = governtest.NewCall(t, "x", `{"guest":"ada@shop.example"}`).Input

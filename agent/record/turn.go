@@ -29,7 +29,7 @@ type RefusalFinder func(transcript, id string) string
 // End ends the turn of a session, and records its calls that have no result. It writes its error to the log.
 func (r *Recorder) End(ctx context.Context, session Session) error {
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "end of a turn"}
-	return r.Try(ctx, event, func(ctx context.Context) error { return r.endTurn(ctx, session) })
+	return r.RunLogged(ctx, event, func(ctx context.Context) error { return r.endTurn(ctx, session) })
 }
 
 // endTurn records the session's pending tool calls as unreported, and closes its turn.
@@ -53,7 +53,7 @@ func (r *Recorder) endTurn(ctx context.Context, session Session) error {
 // NextTurn ends the turn of a session, but leaves its running calls alone. It writes its error to the log.
 func (r *Recorder) NextTurn(ctx context.Context, session Session) error {
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "prompt"}
-	return r.Try(ctx, event, func(ctx context.Context) error { return r.closeTurn(ctx, session) })
+	return r.RunLogged(ctx, event, func(ctx context.Context) error { return r.closeTurn(ctx, session) })
 }
 
 // closeTurn stores the summary of a session's turn, ends the turn, and submits the outbox. An empty turn stays open.

@@ -33,7 +33,7 @@ func TestEndAbandoned_SparesNewOwner(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		lost := homefile.Missing(home.Path(own.owner))
+		lost := homefile.IsMissing(home.Path(own.owner))
 		check.NoError(t, l.Close())
 		if lost {
 			t.Fatalf("owner %d holds a deleted file", i)

@@ -75,7 +75,7 @@ func externalChainsDir(dir string) string {
 func (s *Settings) chainDirs(verified *chain) []chainDir {
 	name := homefile.KeyOf(verified.region + " " + hexOf(verified.first().Digest()))
 	inside := chainDir(s.Path(dirChains, name))
-	if !s.Protected() {
+	if !s.IsProtected() {
 		return []chainDir{inside}
 	}
 	return []chainDir{chainDir(filepath.Join(externalChainsDir(s.Dir), name)), inside}
@@ -86,7 +86,7 @@ func (s *Settings) trustRoot() *trustRoot {
 	switch {
 	case s.shared.invitationRoot != nil:
 		return s.shared.invitationRoot
-	case s.Protected():
+	case s.IsProtected():
 		return s.signed.Team
 	default:
 		return s.team.root

@@ -221,7 +221,7 @@ func TestChain_AcceptsChangesOnlyFromOperators(t *testing.T) {
 		if (reported.Unproven != "") != (c.want == unchanged) {
 			t.Errorf("after %s, the status says %q, want a reason only for a refusal", name, reported.Unproven)
 		}
-		if unsigned := home.Unsigned(policyOf(t, home)); len(unsigned) > 0 {
+		if unsigned := home.UnsignedChanges(policyOf(t, home)); len(unsigned) > 0 {
 			t.Errorf("after %s, the person must sign %v, want nothing", name, unsigned)
 		}
 	}

@@ -25,7 +25,7 @@ func TestModels_RequireSignature(t *testing.T) {
 		if got := c.Backends["gpu"].URL; got != url {
 			t.Errorf("%s: the active URL is %q, want %q", when, got, url)
 		}
-		changes := h.Unsigned(nil)
+		changes := h.UnsignedChanges(nil)
 		if (len(changes) == 0) != (unsigned == "") {
 			t.Errorf("%s: %d changes are unsigned, want %q", when, len(changes), unsigned)
 		}

@@ -94,7 +94,7 @@ func (h *Home) Configure(change func(*Config)) error {
 // Repair creates what a home lacks. It renames empty or truncated files, and returns a message about each loss.
 func Repair(dir string) (losses []string, err error) {
 	home := &Settings{Dir: dir}
-	if homefile.Missing(home.Path(FileSecret)) && !homefile.Missing(home.Path(FileStore)) {
+	if homefile.IsMissing(home.Path(FileSecret)) && !homefile.IsMissing(home.Path(FileStore)) {
 		losses = append(losses, home.Path(FileSecret)+" was missing and has been regenerated. "+
 			"Digests of earlier calls can only be opened with the old file.")
 	}

@@ -28,7 +28,7 @@ func TestOpen_ReportsFileInPlaceOfKeys(t *testing.T) {
 	check.NoError(t, os.WriteFile(filepath.Join(dir, DirKeys), nil, homefile.FileMode))
 	_, err := Open(dir)
 	wantError(t, err, "failed to create the bizra home directory")
-	if !homefile.Missing(filepath.Join(dir, FileConfig)) {
+	if !homefile.IsMissing(filepath.Join(dir, FileConfig)) {
 		t.Error("an incomplete home has a configuration")
 	}
 }

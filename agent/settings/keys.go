@@ -76,7 +76,7 @@ func (s *Settings) AddAgent(agent string) error {
 	defer s.shared.keysMu.Unlock()
 
 	path := s.KeyPath(id)
-	if !homefile.Missing(path) {
+	if !homefile.IsMissing(path) {
 		return nil
 	}
 	if n := len(s.Glob(DirKeys, "*.key")); n >= agentsMax {
@@ -103,7 +103,7 @@ func createKey(path string) (*pci.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := homefile.Once(path, key.Save); err != nil {
+	if err := homefile.CreateOnce(path, key.Save); err != nil {
 		return nil, err
 	}
 	return pci.LoadKey(path)
@@ -118,9 +118,9 @@ func AgentIDOnMachine(agentID, name string) string {
 	return name + "." + agent
 }
 
-// ChangeKeys sets the agents' keys for the region from aside, and activates those that were set aside for the region
+// SwitchKeys sets the agents' keys for the region from aside, and activates those that were set aside for the region
 // to, if any.
-func (s *Settings) ChangeKeys(from, to string) error {
+func (s *Settings) SwitchKeys(from, to string) error {
 	activeDir := s.Path(DirKeys)
 	for _, name := range []string{from, to} {
 		if name == "" || strings.ContainsAny(name, "/\x00") {

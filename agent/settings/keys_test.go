@@ -30,8 +30,8 @@ func TestChangeKeys_KeepsKeysAfterError(t *testing.T) {
 	check.NoError(t, home.AddAgent("bot"))
 	blockPath(t, home.Path(DirKeys+"-eu"))
 
-	wantError(t, home.ChangeKeys("us", "../other"), "invalid region name")
-	check.ErrorIs(t, home.ChangeKeys("eu", "us"), fs.ErrExist)
+	wantError(t, home.SwitchKeys("us", "../other"), "invalid region name")
+	check.ErrorIs(t, home.SwitchKeys("eu", "us"), fs.ErrExist)
 	if n := len(home.Keys()); n != 1 {
 		t.Errorf("the home has %d keys, want 1", n)
 	}

@@ -26,7 +26,7 @@ func TestPersonLayer_NeedsSignatureToLoosen(t *testing.T) {
 		if got != want {
 			t.Errorf("with %q: the verdict is %s, want %s", text, got, want)
 		}
-		if changes := home.Unsigned(policy); len(changes) != unsigned {
+		if changes := home.UnsignedChanges(policy); len(changes) != unsigned {
 			t.Errorf("with %q: the unsigned changes are %v, want %d", text, changes, unsigned)
 		}
 	}
@@ -35,7 +35,7 @@ func TestPersonLayer_NeedsSignatureToLoosen(t *testing.T) {
 	wantError(t, sign(), "line 1")
 
 	write(mine, effect.Deny, 0)
-	if changes := home.ToSign(policyOf(t, home)); len(changes) != 1 {
+	if changes := home.ChangesToSign(policyOf(t, home)); len(changes) != 1 {
 		t.Errorf("with a new rule, the person can sign %v, want the file", changes)
 	}
 	check.NoError(t, sign())

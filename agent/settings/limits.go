@@ -41,27 +41,27 @@ func (l Limit) In(all budget.Limits) int64 {
 	return l.Part(all.Session)
 }
 
-// Show formats an amount in l's unit.
-func (l Limit) Show(n int64) string {
+// Format formats an amount in l's unit.
+func (l Limit) Format(n int64) string {
 	if l.OfCost {
 		return "$" + strconv.FormatFloat(float64(n)/budget.Dollar, 'f', -1, 64)
 	}
 	return strconv.FormatInt(n, 10)
 }
 
-// ShowLimits returns the limits that are set, such as "usd_per_day $50".
-func ShowLimits(limits budget.Limits) (shown []string) {
+// FormatLimits returns the limits that are set, such as "usd_per_day $50".
+func FormatLimits(limits budget.Limits) (shown []string) {
 	for _, l := range AllLimits() {
 		if n := l.In(limits); n != 0 {
-			shown = append(shown, l.Name+" "+l.Show(n))
+			shown = append(shown, l.Name+" "+l.Format(n))
 		}
 	}
 	return shown
 }
 
-// Loosened names the settings that are weaker in next: limits on spending, tier_max, disclose, fate_min and the circuit
-// breaker. It does not compare rules, labels or tools.
-func Loosened(was, next *Policy) (names []string) {
+// LoosenedSettings names the settings that are weaker in next: limits on spending, tier_max, disclose, fate_min and the
+// circuit breaker. It does not compare rules, labels or tools.
+func LoosenedSettings(was, next *Policy) (names []string) {
 	for _, limit := range AllLimits() {
 		before := limit.In(was.Budget.Limits)
 		after := limit.In(next.Budget.Limits)

@@ -188,7 +188,7 @@ func (p *Policy) missingFrom(other *Policy) []string {
 	if !maps.EqualFunc(p.Tools, other.Tools, sameDeclaration) {
 		names = append(names, "tools")
 	}
-	return append(names, Loosened(other, p)...)
+	return append(names, LoosenedSettings(other, p)...)
 }
 
 // removedOrChanged returns the names of the rules of was that next removes or changes, and "labels" if it removes a
@@ -336,7 +336,7 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 		return nil, err
 	}
 
-	shared, own, err := operate.Layers(got)
+	shared, own, err := operate.ParseLayers(got)
 	if err == nil && shared.PolicyHash() != got.PolicyHash {
 		err = errors.New("the hash does not match the hash that the node reported")
 	}
@@ -360,8 +360,8 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 	return policy, nil
 }
 
-// Refreshed returns when a process last read the rules from the region, or the zero time.
-func (s *Settings) Refreshed() time.Time {
+// LastRefresh returns when a process last read the rules from the region, or the zero time.
+func (s *Settings) LastRefresh() time.Time {
 	info, err := os.Stat(s.Path(FilePolicy))
 	if err != nil {
 		return time.Time{}

@@ -248,7 +248,7 @@ func teamSetting(data []byte) string {
 // applySignature replaces s.Config, which is that of the file, by the active configuration. Only [load] calls it.
 func (s *Settings) applySignature() {
 	s.signed = s.shared.signatures.load(s.Dir)
-	if s.signed == nil && homefile.Missing(s.ApproverPath()) {
+	if s.signed == nil && homefile.IsMissing(s.ApproverPath()) {
 		return
 	}
 
@@ -275,7 +275,7 @@ func (s *Settings) implicitSignedSettings() *signedSettings {
 	for _, name := range unset {
 		signed.Settings[name] = ""
 	}
-	if !homefile.Missing(s.Path(dirRegion)) {
+	if !homefile.IsMissing(s.Path(dirRegion)) {
 		signed.Settings[SettingNodes] = "unix://" + s.Path(fileNodeSocket)
 	}
 	return signed
@@ -311,9 +311,9 @@ func (s *Settings) valuesInFiles() settingValues {
 	}
 }
 
-// Protected reports whether settings need the approver's signature. They do not if the user has never chosen a
+// IsProtected reports whether settings need the approver's signature. They do not if the user has never chosen a
 // passphrase.
-func (s *Settings) Protected() bool { return s.signed != nil }
+func (s *Settings) IsProtected() bool { return s.signed != nil }
 
 // Change is a setting that differs from what the approver signed.
 type Change struct {
@@ -329,7 +329,7 @@ func (s *Settings) changedSettings() (all []Change) {
 		found := s.fileValues[name]
 		switch {
 		case signed == found || s.isTightened(name):
-		case name == SettingOwnRules: // only some of their changes need a signature; see [Settings.Unsigned]
+		case name == SettingOwnRules: // only some of their changes need a signature; see [Settings.UnsignedChanges]
 		case IsDocument(name):
 			all = append(all, Change{Setting: name, Found: describeDocumentChange(signed, found)})
 		default:
@@ -346,9 +346,9 @@ func (s *Settings) isTightened(name string) bool {
 	return wentBack && name != SettingReceiver && slices.Contains(withdrawableSettings(), name)
 }
 
-// Unsigned returns the changes that are not active without the approver's signature. policy is the result of
+// UnsignedChanges returns the changes that are not active without the approver's signature. policy is the result of
 // [Settings.Policy], or nil to ignore the rules.
-func (s *Settings) Unsigned(policy *Policy) []Change {
+func (s *Settings) UnsignedChanges(policy *Policy) []Change {
 	all := s.changedSettings()
 	if policy == nil {
 		return all
@@ -364,9 +364,10 @@ func (s *Settings) Unsigned(policy *Policy) []Change {
 	return all
 }
 
-// ToSign is [Settings.Unsigned] with the person's new rules. Those are active, but any program could remove them.
-func (s *Settings) ToSign(policy *Policy) []Change {
-	all := s.Unsigned(policy)
+// ChangesToSign is [Settings.UnsignedChanges] with the person's new rules. Those are active, but any program could
+// remove them.
+func (s *Settings) ChangesToSign(policy *Policy) []Change {
+	all := s.UnsignedChanges(policy)
 	if s.ownRulesChanged() && len(policy.missingOwnRules) == 0 {
 		all = append(all, Change{Setting: SettingOwnRules, Found: FileRules + " has changed, but no " +
 			"rules were removed"})

@@ -32,7 +32,7 @@ type Standalone struct {
 // CheckStandalone returns an error if a directory belongs to a user.
 func CheckStandalone(dir string) error {
 	for _, name := range []string{FileServiceLock, FileApprover, fileSigned} {
-		if !homefile.Missing(filepath.Join(dir, name)) {
+		if !homefile.IsMissing(filepath.Join(dir, name)) {
 			return fmt.Errorf("%s is a user's bizra home directory or contains an approver key: "+
 				"choose an empty directory", dir)
 		}
@@ -50,7 +50,7 @@ func OpenStandalone(dir string, agent Standalone) (*Home, error) {
 		return nil, err
 	}
 
-	if home.Protected() || (home.IsStandalone() && home.Config.Nodes[0] != agent.URL) {
+	if home.IsProtected() || (home.IsStandalone() && home.Config.Nodes[0] != agent.URL) {
 		return nil, fmt.Errorf("%s contains records for a different region: choose an empty directory", dir)
 	}
 	home.shared.regionClient = agent.Client
@@ -60,7 +60,7 @@ func OpenStandalone(dir string, agent Standalone) (*Home, error) {
 }
 
 // IsStandalone reports whether the home has no user. Its [Config.Name] is then the whole id of its only agent.
-func (s *Settings) IsStandalone() bool { return s.Config.Standalone && !s.Protected() }
+func (s *Settings) IsStandalone() bool { return s.Config.Standalone && !s.IsProtected() }
 
 // IsDisposable reports whether the home may vanish with all records that wait in it, as a container's home does. Its
 // agent can change the configuration, so the invitation with which this process has opened the home counts too.
@@ -72,9 +72,9 @@ func (s *Settings) BelongsTo(agent Standalone) bool {
 	return err == nil && key.Public() == agent.Key.Public() && s.Config.Name == agent.AgentID
 }
 
-// GiveTo replaces the home's configuration with an agent's, and stores the agent's key. It keeps only
+// AssignTo replaces the home's configuration with an agent's, and stores the agent's key. It keeps only
 // [Config.Record], which can send more to the region than the constitution demands, but never less.
-func (h *Home) GiveTo(agent Standalone) error {
+func (h *Home) AssignTo(agent Standalone) error {
 	err := h.Configure(func(c *Config) {
 		*c = Config{
 			Nodes:      []string{agent.URL},
@@ -92,7 +92,7 @@ func (h *Home) GiveTo(agent Standalone) error {
 	if err := homefile.RemoveDurably(path); err != nil {
 		return err
 	}
-	return homefile.Once(path, agent.Key.Save)
+	return homefile.CreateOnce(path, agent.Key.Save)
 }
 
 // Nodes returns the URLs by which this process reaches the region. A person who opens the volume of a container does
@@ -116,7 +116,7 @@ func (s *Settings) Nodes() []string {
 // start. Without those it returns the error, because the invitation's document lacks the region's own layer.
 func (s *Settings) AwaitRules(ctx context.Context) error {
 	_, err := s.Refresh(ctx)
-	if err != nil && s.Refreshed().IsZero() {
+	if err != nil && s.LastRefresh().IsZero() {
 		return err
 	}
 	return nil

@@ -24,7 +24,7 @@ func TestOpenStandalone_RejectsOtherHomes(t *testing.T) {
 	for want, prepare := range map[string]func(*Home) error{
 		"a user's bizra home directory":  func(h *Home) error { return homefile.WriteDurably(h.Path(FileServiceLock), nil) },
 		"fix the file":                   func(h *Home) error { return homefile.WriteDurably(h.Path(FileConfig), []byte("{")) },
-		"records for a different region": func(h *Home) error { return h.GiveTo(agent) },
+		"records for a different region": func(h *Home) error { return h.AssignTo(agent) },
 	} {
 		home := newUnsignedHome(t)
 		check.NoError(t, prepare(home))
@@ -36,12 +36,12 @@ func TestOpenStandalone_RejectsOtherHomes(t *testing.T) {
 func TestGiveTo_ReportsKeyThatCannotBeReplaced(t *testing.T) {
 	home := newUnsignedHome(t)
 	blockPath(t, home.KeyPath("bot"))
-	wantError(t, home.GiveTo(Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}), "bot.key")
+	wantError(t, home.AssignTo(Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}), "bot.key")
 }
 
 func TestNodes_OfContainerVolumeComeFromEnvironment(t *testing.T) {
 	home := newUnsignedHome(t)
-	check.NoError(t, home.GiveTo(Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}))
+	check.NoError(t, home.AssignTo(Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}))
 	t.Setenv("BIZRA_NODE", "http://a,http://b")
 	if got := home.Nodes(); !slices.Equal(got, []string{"http://a", "http://b"}) {
 		t.Errorf("the nodes are %q, want those of BIZRA_NODE", got)
@@ -73,7 +73,7 @@ func TestIsStandalone_IgnoresConfigOfProtectedHome(t *testing.T) {
 func TestBelongsTo_RequiresKeyAndName(t *testing.T) {
 	agent := Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}
 	home := newUnsignedHome(t)
-	check.NoError(t, home.GiveTo(agent))
+	check.NoError(t, home.AssignTo(agent))
 	check.Equal(t, home.BelongsTo(agent), true)
 
 	otherKey := agent

@@ -60,7 +60,7 @@ func TestLocalMode_EnforcesDefaultRulesAndQueuesRecords(t *testing.T) {
 	user := setNewMachineEnv(t)
 	local := Options{Local: true}
 	wantDenial(t, Options{}, "ls", "local=True")
-	if !homefile.Missing(user) {
+	if !homefile.IsMissing(user) {
 		t.Errorf("without the option, the guard has created %s", user)
 	}
 

@@ -378,7 +378,7 @@ func (s *server) handlePrompt(ctx context.Context, sess *session, req *request) 
 	conversation := record.Session{ID: cmp.Or(req.call.Conversation, req.call.Session)}
 	sess.lastReport = s.startWorker(s.recordSlots, req.size, []chan struct{}{sess.lastReport}, func() {
 		if err := s.Prompt(ctx, conversation, req.prompt); err != nil {
-			s.Warn("ignoring a prompt: %s", record.Explain(err))
+			s.Warn("ignoring a prompt: %s", record.ExplainFault(err))
 		}
 	}, func() {})
 }
@@ -405,7 +405,7 @@ func (s *server) handleFinish(ctx context.Context, sess *session, req *request) 
 		if c.allowed == nil {
 			s.Warn(notRunning, req.call.ID)
 		} else if err := s.After(ctx, &c.allowed.call, req.result); err != nil {
-			s.Warn("failed to record the result of call %.40q: %s", req.call.ID, record.Explain(err))
+			s.Warn("failed to record the result of call %.40q: %s", req.call.ID, record.ExplainFault(err))
 		}
 	}, func() {
 		s.countRunning(c.allowed, -1)
@@ -430,7 +430,7 @@ func (s *server) endSession(ctx context.Context, sess *session) {
 	var done chan struct{}
 	done = s.startWorker(s.recordSlots, 0, after, func() {
 		if err := s.End(ctx, ending); err != nil {
-			s.Warn("failed to record the end of session %.40q: %s", ending.ID, record.Explain(err))
+			s.Warn("failed to record the end of session %.40q: %s", ending.ID, record.ExplainFault(err))
 		}
 	}, func() {
 		for _, c := range calls {

@@ -172,7 +172,7 @@ func (s *Sidecar) startGovernor(ctx context.Context) {
 
 	var err error
 	if s.owner, err = s.governor.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
-		s.Warn("calls in progress will not be recorded if this process is killed: %s", record.Explain(err))
+		s.Warn("calls in progress will not be recorded if this process is killed: %s", record.ExplainFault(err))
 	}
 
 	// A service that restarts must get the drain lock back, so this process never holds it for long if one is
@@ -265,7 +265,7 @@ func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	if err != nil {
 		return govern.Decision{
 			Verdict:   effect.Deny,
-			Reason:    "bizra blocked this call because it can't be evaluated. Tell the user: " + record.Explain(err),
+			Reason:    "bizra blocked this call because it can't be evaluated. Tell the user: " + record.ExplainFault(err),
 			Retryable: isOutage(err),
 		}
 	}
@@ -329,9 +329,9 @@ func (s *Sidecar) After(ctx context.Context, c *policy.Call, r govern.Result) er
 	return s.governor.After(context.WithoutCancel(ctx), &own, r)
 }
 
-// Prompt is [govern.Governor.Prompt] for a message with the role "user"; see [agentcli.Typed].
+// Prompt is [govern.Governor.Prompt] for a message with the role "user"; see [agentcli.TypedText].
 func (s *Sidecar) Prompt(ctx context.Context, session record.Session, message string) error {
-	typed := agentcli.Typed(message)
+	typed := agentcli.TypedText(message)
 	if typed == "" {
 		return nil
 	}
@@ -380,7 +380,7 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	_, err := s.governor.Flush(ctx)
 	if errors.Is(s.simplifyError(err), errNoResponse) {
 		left, _ := s.home.Outbox().Len() // Flush has just counted them
-		err = outbox.NotSubmitted(left, errNoResponse)
+		err = outbox.NotSubmittedError(left, errNoResponse)
 	}
 	if err != nil {
 		return fmt.Errorf("%w. Unsubmitted records remain in %s and will be submitted on the next start",

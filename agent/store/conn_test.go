@@ -31,7 +31,7 @@ func TestStore_ReconnectsIfSharedMemoryIsDeleted(t *testing.T) {
 	check.NoError(t, os.Remove(s.path()+suffixShared))
 	check.NoError(t, s.Update(t.Context(), addItem))
 
-	if homefile.Missing(s.path() + suffixShared) {
+	if homefile.IsMissing(s.path() + suffixShared) {
 		t.Error("the store still uses the deleted file, want one that other processes share")
 	}
 	wantItems(t, s, 2)
@@ -41,7 +41,7 @@ func TestStore_ReconnectsIfSharedMemoryIsDeleted(t *testing.T) {
 func TestStore_IsNotCreatedBesideOldWAL(t *testing.T) {
 	s := openStore(t, t.TempDir())
 	check.NoError(t, os.MkdirAll(s.path()+suffixWAL+"/child", homefile.DirMode))
-	if err := s.Update(t.Context(), addItem); err == nil || !homefile.Missing(s.path()) {
+	if err := s.Update(t.Context(), addItem); err == nil || !homefile.IsMissing(s.path()) {
 		t.Errorf("got %v, want an error and no store", err)
 	}
 

@@ -42,8 +42,8 @@ func (tx *Tx) FinishEarlier(record, result string, inputChanged bool) {
 	tx.exec("UPDATE earlier SET result = ?, args = iif(?, '', args) WHERE record = ?", result, inputChanged, record)
 }
 
-// Earlier returns the calls of a conversation, oldest first. complete is false if some are missing.
-func (tx *Tx) Earlier(session string) (calls []EarlierCall, complete bool) {
+// EarlierCalls returns the calls of a conversation, oldest first. complete is false if some are missing.
+func (tx *Tx) EarlierCalls(session string) (calls []EarlierCall, complete bool) {
 	var count int
 	tx.readState(callCountKey(session)).decode(0, &count)
 	if count > EarlierMax {

@@ -34,7 +34,7 @@ func (o Origins) Get(part int) (data []byte) {
 	return data
 }
 
-// Put replaces a part. Call [Origins.Used] after the last one.
+// Put replaces a part. Call [Origins.MarkUsed] after the last one.
 func (o Origins) Put(part int, data []byte) {
 	o.tx.exec("INSERT INTO origins VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET data = ?3",
 		o.conversation, int64(part), data)
@@ -43,8 +43,8 @@ func (o Origins) Put(part int, data []byte) {
 // WasEvicted reports whether the parts of the conversation were deleted to make room for others.
 func (o Origins) WasEvicted() bool { return len(o.Get(evictedPart)) > 0 }
 
-// Used notes the time and the new size of the conversation, and forgets others that are beyond the limits.
-func (o Origins) Used(now time.Time) {
+// MarkUsed notes the time and the new size of the conversation, and forgets others that are beyond the limits.
+func (o Origins) MarkUsed(now time.Time) {
 	const sum = "SELECT sum(length(data) + ?) FROM origins WHERE conversation = ?"
 
 	tx := o.tx

@@ -11,7 +11,7 @@ func TestOrigins_AreEvictedByAgeAndSize(t *testing.T) {
 		use := func(name string, after time.Duration, want string) {
 			t.Helper()
 			tx.Origins(name).Put(0, []byte(name))
-			tx.Origins(name).Used(began.Add(after))
+			tx.Origins(name).MarkUsed(began.Add(after))
 
 			kept := ""
 			for _, other := range "abcd" {

@@ -3,8 +3,8 @@
 //
 // A store is safe for concurrent use by multiple processes. Transactions survive process crashes, and those that add to
 // the outbox also survive machine crashes. Because an agent may tamper with the file, its contents must not authorize a
-// call, except for [Tx.Earlier] and [Tx.Origins]. Unlike the call index, the store cannot be rebuilt, so it is never
-// deleted when corrupted.
+// call, except for [Tx.EarlierCalls] and [Tx.Origins]. Unlike the call index, the store cannot be rebuilt, so it is
+// never deleted when corrupted.
 package store
 
 import (

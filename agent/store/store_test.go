@@ -38,7 +38,7 @@ func TestUpdate_SerializesConcurrentWriters(t *testing.T) {
 		writers.Wait()
 
 		wantItems(t, first, processes*goroutines)
-		if hasWAL := !homefile.Missing(first.path() + suffixWAL); hasWAL && isSharedDir {
+		if hasWAL := !homefile.IsMissing(first.path() + suffixWAL); hasWAL && isSharedDir {
 			t.Error("a shared folder has a write-ahead log, want a rollback journal")
 		}
 	}

@@ -132,7 +132,7 @@ func TestWritePending_ShowsWholeCall(t *testing.T) {
 		}
 
 		var out strings.Builder
-		w := &operate.PendingCall{Local: true, Dir: "/srv/\x1b[8mshop", Input: operate.Arguments(input), Request: wire.Request{
+		w := &operate.PendingCall{Local: true, Dir: "/srv/\x1b[8mshop", Input: operate.ListArguments(input), Request: wire.Request{
 			State:   "waiting",
 			AgentID: "ada-workstation.codex",
 			Tool:    "shell",

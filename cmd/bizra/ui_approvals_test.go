@@ -409,7 +409,7 @@ func (d *approvalFixture) wantReports(after string, want int) {
 	region := d.home.Connect(client.Config{})
 	defer region.Close()
 
-	found, err := (&operate.PassageFinder{Region: region}).Round(d.t.Context())
+	found, err := (&operate.PassageFinder{Region: region}).RunRound(d.t.Context())
 	if err != nil || found.Reports != want {
 		d.t.Fatalf("after %s, the region has %d reports (%v), want %d", after, found.Reports, err, want)
 	}

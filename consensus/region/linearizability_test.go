@@ -360,7 +360,7 @@ func (l *linearRun) resolvePending() (settled int) {
 // checkHistory checks every session with porcupine and returns the first one that is not linearizable.
 func (l *linearRun) checkHistory() (session string, result porcupine.CheckResult) {
 	for id, ops := range l.history {
-		if result := linear.Explained(ops, linearCheckLimit); result != porcupine.Ok {
+		if result := linear.CheckHistory(ops, linearCheckLimit); result != porcupine.Ok {
 			return id, result
 		}
 	}

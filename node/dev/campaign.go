@@ -39,7 +39,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 	search := &operate.PassageFinder{Region: f.clients[first], Sender: agent}
 	var passage pattern.Known
 	for matched := false; !matched; {
-		if _, err := search.Round(ctx); err != nil {
+		if _, err := search.RunRound(ctx); err != nil {
 			return err
 		}
 		if err := periodic.Sleep(ctx, pause); err != nil {

@@ -75,7 +75,7 @@ func (c *checker) checkConnections(found *facts) {
 	if len(dead) > 1 && len(dead) == len(found.voters) && found.readErr != nil {
 		c.fail("connections", "cut-off", own.Node+" is cut off: no response from "+strings.Join(dead, ", "),
 			"Check the network and firewall rules of "+own.Node+", in both directions. Then check those machines. "+
-				describe.IfMoved(own.Node))
+				describe.MovedVotersAdvice(own.Node))
 		return
 	}
 
@@ -126,12 +126,12 @@ func describeLink(self *wire.Status, voter *wire.VoterReachability, state linkSt
 		return "nothing is listening at the address of " + voter.Name + ": " + voter.To.Fault,
 			"Start " + voter.Name + " or replace it. If it is already running, check its --listen and " +
 				"--announce flags. " +
-				describe.IfMoved(self.Node)
+				describe.MovedVotersAdvice(self.Node)
 	case linkStranger:
 		return "another node is using the address of " + voter.Name + ": " + voter.To.Fault,
 			"Start " + voter.Name + " with its own data directory and --join. If the data directory is lost, " +
 				"replace the voter. " +
-				describe.IfMoved(self.Node)
+				describe.MovedVotersAdvice(self.Node)
 	case linkNoAddress:
 		return self.Node + " has no address for " + voter.Name,
 			"Start " + voter.Name + " with --join and a voter's address."
@@ -139,7 +139,7 @@ func describeLink(self *wire.Status, voter *wire.VoterReachability, state linkSt
 		return "no response from " + voter.Name + " to " + self.Node + ": " + voter.To.Fault,
 			"Check the network and firewalls between them in both directions, " +
 				"and check that " + voter.Name + " is running. " +
-				describe.IfMoved(self.Node)
+				describe.MovedVotersAdvice(self.Node)
 	}
 }
 

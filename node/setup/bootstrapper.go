@@ -139,7 +139,7 @@ func (f *Bootstrapper) findUnfinishedContext() (own *login.Context, err error) {
 	for _, c := range contexts {
 		switch {
 		case c.Federation != f.Invitation.Federation || c.Region != f.Invitation.Region:
-		case c.BeganWith(f.origin()):
+		case c.WasCreatedWith(f.origin()):
 			return c, nil
 		case c.Pending():
 			err = cmp.Or(err, fmt.Errorf("%w; its setup was started with another server and is incomplete: "+

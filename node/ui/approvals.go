@@ -225,7 +225,7 @@ func titleOf(call *operate.PendingCall) string {
 	if len(known) == 0 {
 		return "Call " + call.Tool
 	}
-	return format.Capitalize(describe.To(slices.MinFunc(known, effect.BySeverity)))
+	return format.Capitalize(describe.EffectInfinitive(slices.MinFunc(known, effect.BySeverity)))
 }
 
 // newApprovalCard prepares a waiting call for the person who decides it.
@@ -252,7 +252,7 @@ func newApprovalCard(req *request, waiting *operate.PendingCall) approvalCard {
 
 	for _, e := range waiting.Effects {
 		t := affectedTarget{
-			Text: format.Capitalize(describe.To(effect.Effect{
+			Text: format.Capitalize(describe.EffectInfinitive(effect.Effect{
 				Does:  e.Does,
 				What:  e.What,
 				Where: e.Where,

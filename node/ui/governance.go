@@ -177,7 +177,7 @@ func (p *governancePage) readRules(q *request, region *client.Client) ([]effect.
 	if err != nil {
 		return nil, err
 	}
-	shared, own, err := operate.Layers(policy)
+	shared, own, err := operate.ParseLayers(policy)
 	if err != nil {
 		return nil, err
 	}

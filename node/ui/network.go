@@ -301,7 +301,7 @@ func (p *networkPage) addMetrics(network *wire.Network) {
 		})
 	latency("Commit latency", network.Commit, func(s *wire.Sample) wire.Latency { return s.Commit })
 	latency("Certificate latency", network.Certificate, func(s *wire.Sample) wire.Latency { return s.Certificate })
-	add("Signing regions", cmp.Or(describe.Signing(p.Status), "Unknown"),
+	add("Signing regions", cmp.Or(describe.SigningRegions(p.Status), "Unknown"),
 		fmt.Sprintf("a certificate requires %d", p.Quorum),
 		func(s *wire.Sample) (float64, bool) { return float64(s.Signing), true }).Steps = true
 }

@@ -121,7 +121,7 @@ func (q *request) callIn(entry *wire.Entry) *wire.Call {
 
 func (p *panel) addCallFacts(call *wire.Call, sessionLink string, now time.Time) {
 	inFront := []string{
-		describe.FactInput, describe.FactAgent, describe.FactFolder, describe.FactRule, describe.FactMessage,
+		describe.FactInput, describe.FactAgent, describe.FactDir, describe.FactRule, describe.FactMessage,
 		describe.FactApproval, describe.FactReason, describe.FactRepeat, describe.FactResult, describe.FactClaim,
 	}
 
@@ -154,7 +154,7 @@ func (p *panel) addCallFacts(call *wire.Call, sessionLink string, now time.Time)
 // ruleText names the rules of a call, and the effect for which one of them stopped it.
 func ruleText(call *wire.Call) string {
 	if isStoppedByRule(call) {
-		return describe.RulesOf(call) + ": would " + describe.To(*call.Main)
+		return describe.RulesOf(call) + ": would " + describe.EffectInfinitive(*call.Main)
 	}
 	return describe.RulesOf(call)
 }

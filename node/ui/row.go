@@ -120,7 +120,7 @@ func whyStopped(call *wire.Call) string {
 	case call.Gate != "":
 		return describe.Reason(call.Gate, cmp.Or(call.Message, call.Rule))
 	case isStoppedByRule(call):
-		return "Rule " + call.Rule + ": would " + describe.To(*call.Main)
+		return "Rule " + call.Rule + ": would " + describe.EffectInfinitive(*call.Main)
 	case call.Verdict != outcome.Allowed && call.Rule != "":
 		return "Rule " + call.Rule
 	case call.ClaimedRule != "":

@@ -217,7 +217,7 @@ func (h *Handler) showSession(req *request) (*content, error) {
 func (p *sessionPage) Paged() bool { return p.Before.Entries > 0 || p.Later > 0 }
 
 // WastedText says how many calls brought the session no further.
-func (p *sessionPage) WastedText() string { return describe.Wasted(p.Trace) }
+func (p *sessionPage) WastedText() string { return describe.WastedCalls(p.Trace) }
 
 // buildRows makes the rows and their graph.
 func (p *sessionPage) buildRows(entries []wire.Entry) {

@@ -405,9 +405,9 @@ func (s *Status) IsActive(region string) bool {
 	})
 }
 
-// CannotVote returns the sorted names of the regions that cannot vote on a federation document until they are
+// RegionsUnableToVote returns the sorted names of the regions that cannot vote on a federation document until they are
 // readmitted.
-func (s *Status) CannotVote() (names []string) {
+func (s *Status) RegionsUnableToVote() (names []string) {
 	if s.needsNewKeys() {
 		names = append(names, s.Region)
 	}

@@ -60,9 +60,9 @@ func Model() porcupine.Model {
 	}
 }
 
-// Explained searches for a linearization of a session's history. The result is unknown if it finds none within the
+// CheckHistory searches for a linearization of a session's history. The result is unknown if it finds none within the
 // limit.
-func Explained(history []Operation, limit time.Duration) porcupine.CheckResult {
+func CheckHistory(history []Operation, limit time.Duration) porcupine.CheckResult {
 	return porcupine.CheckOperationsTimeout(Model(), history, limit)
 }
 

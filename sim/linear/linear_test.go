@@ -41,7 +41,7 @@ func TestExplained(t *testing.T) {
 			read("a", 13, 14), read("b", 15, 16),
 		}, porcupine.Ok},
 	} {
-		if got := Explained(c.ops, time.Minute); got != c.want {
+		if got := CheckHistory(c.ops, time.Minute); got != c.want {
 			t.Errorf("%s: Explained = %v, want %v", name, got, c.want)
 		}
 	}

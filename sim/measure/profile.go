@@ -34,8 +34,8 @@ func (p *Profiles) End() error {
 	return p.err
 }
 
-// Saw must be called with the current phase. It returns all errors so far.
-func (p *Profiles) Saw(phase string) error {
+// EnterPhase must be called with the current phase. It returns all errors so far.
+func (p *Profiles) EnterPhase(phase string) error {
 	if p.Prefix == "" || phase == p.phase {
 		return p.err
 	}

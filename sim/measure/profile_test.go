@@ -11,7 +11,7 @@ import (
 func TestProfiles(t *testing.T) {
 	p := &Profiles{Prefix: filepath.Join(t.TempDir(), "p")}
 	for _, phase := range []string{sim.PhaseBootstrap, sim.PhaseBootstrap, sim.PhaseLive} {
-		if err := p.Saw(phase); err != nil {
+		if err := p.EnterPhase(phase); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -27,7 +27,7 @@ func TestProfiles(t *testing.T) {
 	}
 
 	lost := &Profiles{Prefix: filepath.Join(p.Prefix, "no", "directory")}
-	if lost.Saw(sim.PhaseBootstrap) == nil {
+	if lost.EnterPhase(sim.PhaseBootstrap) == nil {
 		t.Error("no error for a directory that does not exist")
 	}
 }

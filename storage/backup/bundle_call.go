@@ -49,7 +49,7 @@ func includeWithProof(tiles *audit.Tiles, index int64) (*certificate.Included, e
 		return nil, err
 	}
 
-	path, err := tiles.Include(index)
+	path, err := tiles.InclusionPath(index)
 	return &certificate.Included{Data: entries[index%torchwood.TileWidth], Index: index, Path: path}, err
 }
 

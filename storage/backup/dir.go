@@ -409,7 +409,7 @@ func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.I
 	}
 
 	b := certificate.Bundle{Certificate: verified.Note(), Entry: entry}
-	if b.Entry.Path, err = tiles.Include(entry.Index); err != nil {
+	if b.Entry.Path, err = tiles.InclusionPath(entry.Index); err != nil {
 		return nil, err
 	}
 	if err := d.addCall(&b, tiles, verified.Checkpoint().Size); err != nil {

@@ -67,6 +67,6 @@ func (x *Index) attachmentReader(ctx context.Context) calls.ReadFunc {
 		if errors.Is(err, attachmentstore.ErrDamaged) {
 			return "", false, err
 		}
-		return ref.In(attachments), false, nil
+		return ref.FindText(attachments), false, nil
 	}
 }

@@ -130,8 +130,8 @@ func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *
 		if err != nil {
 			return err
 		}
-		reason = (&calls.Ref{Sum: followup.ReasonSum}).In(attached)
-		followup.Output = (&calls.Ref{Sum: followup.OutputSum}).In(attached)
+		reason = (&calls.Ref{Sum: followup.ReasonSum}).FindText(attached)
+		followup.Output = (&calls.Ref{Sum: followup.OutputSum}).FindText(attached)
 	}
 
 	text, err := json.Marshal(followup)
@@ -182,7 +182,7 @@ func (n *notes) attachmentReader(ctx context.Context, row *calls.Row, attached [
 		case ref.Entry == row.ResultEntry:
 			return row.Output, false, nil // likewise
 		default:
-			return ref.In(attached), false, nil
+			return ref.FindText(attached), false, nil
 		}
 	}
 }

@@ -167,7 +167,7 @@ func (r newRegion) addVoter() {
 	change := operate.VoterChange{Joins: &operate.NewVoter{Name: "replica", Key: key}}
 	r.mustAccept(change.Action().Submit(ctx, r.client, r.operator))
 	operator := &operate.Operator{Client: r.client}
-	check.NoError(r.t, operator.Await(ctx, change))
+	check.NoError(r.t, operator.AwaitVoterChange(ctx, change))
 
 	// A majority of two includes both.
 	session := r.openSession()

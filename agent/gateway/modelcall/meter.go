@@ -67,7 +67,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 
 	active, limits := review.Settings()
 	enforcing := active.Config.Mode != settings.Observe
-	if err := m.home.With(active).Outbox().CheckRoomFor(request.Agent); err != nil && enforcing {
+	if err := m.home.WithSettings(active).Outbox().CheckRoomFor(request.Agent); err != nil && enforcing {
 		return nil, denyUnrecorded(err)
 	}
 
@@ -106,7 +106,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 }
 
 func denyUnrecorded(fault error) govern.Decision {
-	return govern.Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(fault)}
+	return govern.Decision{Verdict: effect.Deny, Reason: record.ExplainBlockedRequest(fault)}
 }
 
 // newTicket gives a review its attempt. The ticket is not valid until the review allows the request.

@@ -38,7 +38,7 @@ func (m *Meter) After(ctx context.Context, ticket *Ticket, response Response) er
 
 	recorder := record.New(current)
 	event := &policy.Call{Agent: ticket.request.Agent, Session: ticket.request.Session, Tool: effect.ModelTool}
-	return recorder.Try(context.WithoutCancel(ctx), event, func(ctx context.Context) error {
+	return recorder.RunLogged(context.WithoutCancel(ctx), event, func(ctx context.Context) error {
 		result := ticket.describe(current, &response, facts)
 		err := current.Store.Update(ctx, func(tx *store.Tx) error {
 			// The reservation ends at the moment when the sums have the response, so no request counts both or neither.
@@ -118,7 +118,7 @@ func textOf(current *homedir.Home, text []byte, private bool) record.Text {
 
 // stepData returns the data of the step with the response.
 func (o *outcome) stepData(pending *record.Pending) *outbox.StepData {
-	data := pending.Ended()
+	data := pending.FinalStepData()
 	data.Spent = spentBy(o.facts)
 	data.Meta.TookMillis = o.facts.TookMillis
 	data.Meta.Inference = &wire.ModelMeta{Inference: *pending.Model, ModelResponse: o.facts}
@@ -128,7 +128,7 @@ func (o *outcome) stepData(pending *record.Pending) *outbox.StepData {
 
 	// The request is not data.input, because the leader would take a conversation for the arguments of a tool.
 	data.Meta.Request = data.Attach(o.request.Full)
-	data.Meta.Record = record.DigestBecause(o.request.Obstacle)
+	data.Meta.Record = record.DigestRecordNote(o.request.Obstacle)
 	if data.Meta.Request != nil {
 		data.Meta.Record = settings.RecordFull
 	}
@@ -152,7 +152,7 @@ func (o *outcome) recordCall(tx *store.Tx, recorder *record.Recorder, pending *r
 func Recover(ctx context.Context, home *homedir.Home) error {
 	recorder := record.New(home)
 	err := home.Store.Update(ctx, func(tx *store.Tx) error {
-		for _, pending := range record.ModelCalls(tx) {
+		for _, pending := range record.PendingModelCalls(tx) {
 			if pending.Model == nil || pending.Lost == nil { // another program wrote it
 				continue
 			}

@@ -157,9 +157,9 @@ func (r *Request) checkLimits(limits, used, held budget.Limits, needs budget.Amo
 		}
 
 		problem := fmt.Sprintf("The constitution's spending limit %s is %s, and this request may use up to %s. ",
-			limit.Name, limit.Show(most), limit.Show(needed))
+			limit.Name, limit.Format(most), limit.Format(needed))
 		sums := fmt.Sprintf("So far, %s has been used and %s is reserved for requests in progress. ",
-			limit.Show(limit.In(used)), limit.Show(limit.In(held)))
+			limit.Format(limit.In(used)), limit.Format(limit.In(held)))
 		return &limitError{limit.Name, problem + sums + advice}
 	}
 	return nil
@@ -208,7 +208,7 @@ func (m *Meter) ensureRegionSums(ctx context.Context, active *settings.Settings)
 
 	ctx, cancel := context.WithTimeout(ctx, spendingTimeout)
 	defer cancel()
-	region := m.home.With(active).Outbox().Connect()
+	region := m.home.WithSettings(active).Outbox().Connect()
 	defer region.Close()
 
 	err := readSpending(ctx, active, region)
@@ -282,7 +282,7 @@ func readSpending(ctx context.Context, active *settings.Settings, region *client
 		// An agent is of this home if its key is here.
 		others := latest.Spent
 		for _, agent := range owner.Agents {
-			if agent.Last.Day == latest.Day && !homefile.Missing(active.KeyPath(agent.AgentID)) {
+			if agent.Last.Day == latest.Day && !homefile.IsMissing(active.KeyPath(agent.AgentID)) {
 				sums.Own = sums.Own.Plus(agent.Last.Spent)
 				others.Tokens = max(others.Tokens-agent.Last.Spent.Tokens, 0)
 				others.Cost = max(others.Cost-agent.Last.Spent.Cost, 0)

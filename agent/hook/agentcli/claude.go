@@ -108,7 +108,7 @@ var tolerated = regexp.MustCompile(`\b(ignored|removed|skipped)\b`)
 
 // checkWithClaude returns an error if Claude Code ignores the settings file. If it cannot find out, it returns nil.
 func (p *Plan) checkWithClaude(ctx context.Context) error {
-	program, err := p.CLI.Program()
+	program, err := p.CLI.ProgramPath()
 	if err != nil || p.Changes[0].Before == "" {
 		return nil // Claude Code is used in another way, for example in an editor
 	}

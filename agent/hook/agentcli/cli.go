@@ -130,7 +130,7 @@ func Names() string {
 // shells may run a CLI that is not on this PATH, so a settings directory is enough.
 func Find(env Env) []*CLI {
 	return slices.DeleteFunc(All(), func(c *CLI) bool {
-		_, err := c.Program()
+		_, err := c.ProgramPath()
 		return err != nil && !isDir(c.settingsDir(env))
 	})
 }
@@ -165,8 +165,8 @@ func (c *CLI) managedSettingsPath() string {
 	return c.ManagedHook
 }
 
-// Program returns the path of the CLI's program.
-func (c *CLI) Program() (string, error) { return exec.LookPath(c.Name) }
+// ProgramPath returns the path of the CLI's program.
+func (c *CLI) ProgramPath() (string, error) { return exec.LookPath(c.Name) }
 
 func isDir(path string) bool {
 	info, err := os.Stat(path)

@@ -125,7 +125,7 @@ var errNoCodex = errors.New("codex executable not found")
 
 // withCodex starts the app server, and calls do with the hook's entries as Codex lists them.
 func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook) error) error {
-	program, err := p.CLI.Program()
+	program, err := p.CLI.ProgramPath()
 	if err != nil {
 		return errNoCodex
 	}

@@ -7,15 +7,15 @@ func (e *Event) readPrompt(m fields) {
 	source, _ := m.text("source")
 	if e.Subagent == "" && (source == "" || source == "user" || source == "sdk") {
 		prompt, _ := m.text("prompt") // what is no text names no target
-		e.Prompt = Typed(prompt)
+		e.Prompt = TypedText(prompt)
 	}
 }
 
-// Typed returns what a person wrote in a message with the role "user", or "". Agents also use that role for results,
-// summaries and reports of subagents, which may repeat a stranger's text.
+// TypedText returns what a person wrote in a message with the role "user", or "". Agents also use that role for
+// results, summaries and reports of subagents, which may repeat a stranger's text.
 //
 // It drops everything from the first known mark on, because that text could forge the mark's end.
-func Typed(prompt string) string {
+func TypedText(prompt string) string {
 	for _, mark := range []string{
 		// Claude Code
 		"<system-reminder", "<task-notification", "<teammate-message", "<channel ", "<bash-stdout", "<bash-stderr",

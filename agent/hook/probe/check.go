@@ -44,7 +44,7 @@ func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, dir strin
 		return result
 	}
 
-	program, err := cli.Program()
+	program, err := cli.ProgramPath()
 	if err == nil {
 		result.Guarded, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Dir: dir, Once: true})
 	}

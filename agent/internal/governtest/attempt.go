@@ -41,9 +41,9 @@ func NewInquiry(t testing.TB, h *Home, call *policy.Call) (*record.Attempt, *app
 // FactsOf returns the facts of a call in a conversation without a history.
 func FactsOf(h *Home, call *policy.Call) *policy.Facts {
 	return &policy.Facts{
-		Own:     h.Dir,
-		Project: settings.ProjectOf(call.Dir),
-		Who:     h.Outbox().Who(h.AgentID(call.Agent)),
-		Now:     time.Now(),
+		BizraHome: h.Dir,
+		Project:   settings.ProjectOf(call.Dir),
+		Who:       h.Outbox().Who(h.AgentID(call.Agent)),
+		Now:       time.Now(),
 	}
 }

@@ -48,5 +48,5 @@ func CallAtGatewayAndHook(t *testing.T, cli, command string) (gateway, hook *pol
 func ReportFailureAtGateway(t *testing.T, h *Home, c *policy.Call) {
 	t.Helper()
 	passed := policy.Call{Agent: c.Agent, Session: c.Session, ID: c.ID, Event: policy.EventGateway}
-	noError(t, h.AfterPassed(t.Context(), passed, govern.Result{Failed: true}))
+	noError(t, h.AfterGatewayCall(t.Context(), passed, govern.Result{Failed: true}))
 }

@@ -72,7 +72,7 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 	}
 
 	session := conversation{agent: one.Who.Agent, session: one.Session}
-	env := policy.Environment{Own: r.own, Who: &one.Who, Now: one.At, Earlier: r.earlier[session]}
+	env := policy.Environment{BizraHome: r.own, Who: &one.Who, Now: one.At, Earlier: r.earlier[session]}
 	env.Fits = func(rule *effect.Rule, millionths int64) bool {
 		return r.used[windowOf(&one.Who, rule, one.At)]+millionths <= rule.Above.Most
 	}
@@ -89,7 +89,7 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 		amount, _ := amountOf(rule, ruled.Amounts)
 		r.used[windowOf(&one.Who, rule, one.At)] += amount
 	}
-	r.earlier[session] = append(r.earlier[session], r.evaluator.AsEarlier(call, one.At))
+	r.earlier[session] = append(r.earlier[session], r.evaluator.ToEarlierCall(call, one.At))
 	return ruled, nil
 }
 

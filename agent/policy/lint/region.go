@@ -30,7 +30,7 @@ func Fetch(ctx context.Context, region *client.Client) (*Active, error) {
 	}
 
 	rules := &Active{Response: response}
-	rules.Constitution, rules.Region, err = operate.Layers(response)
+	rules.Constitution, rules.Region, err = operate.ParseLayers(response)
 	return rules, err
 }
 

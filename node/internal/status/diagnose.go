@@ -109,7 +109,7 @@ func (d *diagnosis) checkReadiness() {
 		d.addUncertain(codeNoLeader, wire.SeverityFault, "Region "+d.Region+" has no leader",
 			"This is the view from "+d.Node+". The region cannot commit proofs unless a majority of voters can "+
 				"reach each other. Agents are still guarded, and their records are queued. "+reason,
-			"Start the voters that are down. "+describe.IfMoved(d.Node))
+			"Start the voters that are down. "+describe.MovedVotersAdvice(d.Node))
 	case d.ReasonCode == codeAwaitsReopening:
 		d.add(codeAwaitsReopening, wire.SeverityFault, d.Node+" is waiting for region "+d.Region+" to be reopened",
 			"The region was recovered and is serving only operators.",
@@ -127,7 +127,7 @@ func (d *diagnosis) checkReadiness() {
 		d.addUncertain(codeOutOfDate, wire.SeverityFault, d.Node+" is not ready", reason, checkTheVoters)
 	case d.ReasonCode == codeNotFollowing:
 		d.addUncertain(codeNotFollowing, wire.SeverityFault, d.Node+" is not ready", reason,
-			checkTheVoters+" "+describe.IfMoved(d.Node))
+			checkTheVoters+" "+describe.MovedVotersAdvice(d.Node))
 	case d.ReasonCode == codeCatchingUp || d.ReasonCode == codeSyncing || d.ReasonCode == codeLedgerEmpty:
 		// Every node passes through these when it starts, so nobody has to act. But it cannot diagnose its region yet.
 		d.addUncertain(d.ReasonCode, wire.SeverityUnknown, d.Node+" is not ready yet", reason,

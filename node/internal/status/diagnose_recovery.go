@@ -53,7 +53,7 @@ func (d *diagnosis) checkRecovery() {
 func (d *diagnosis) checkDocumentQuorum() {
 	regions := 1 + len(d.Regions)
 	needed := federation.DecisionQuorum(regions)
-	unable := d.CannotVote()
+	unable := d.RegionsUnableToVote()
 
 	// Of two regions, none may fail, and the finding about the one that has says enough.
 	if regions <= 2 || regions-len(unable) >= needed {

@@ -176,8 +176,8 @@ func ParseEntry(data []byte) (*entry.Entry, error) {
 	return e, nil
 }
 
-// Include returns the inclusion path of an entry.
-func (t *Tiles) Include(index int64) (path []merkle.Hash, err error) {
+// InclusionPath returns the inclusion path of an entry.
+func (t *Tiles) InclusionPath(index int64) (path []merkle.Hash, err error) {
 	err = t.withHashReader(func(r tlog.HashReader) error {
 		path, err = tlog.ProveRecord(t.tree.N, index, r)
 		return err

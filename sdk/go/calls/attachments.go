@@ -30,8 +30,8 @@ type Ref struct {
 	Agent   string
 }
 
-// In returns the text of the referenced attachment, or "" if it is not among the attachments.
-func (ref *Ref) In(attachments []attachment.Attachment) string {
+// FindText returns the text of the referenced attachment, or "" if it is not among the attachments.
+func (ref *Ref) FindText(attachments []attachment.Attachment) string {
 	at := slices.IndexFunc(attachments, func(candidate attachment.Attachment) bool {
 		sum := candidate.Sum()
 		return bytes.Equal(sum[:], ref.Sum)

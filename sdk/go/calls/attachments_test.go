@@ -62,8 +62,8 @@ func TestRef_SelectsAttachmentByDigest(t *testing.T) {
 	sum := wanted.Sum()
 	ref := Ref{Sum: sum[:]}
 
-	check.Equal(t, ref.In([]attachment.Attachment{other, wanted}), "wanted")
-	check.Equal(t, ref.In([]attachment.Attachment{other}), "")
+	check.Equal(t, ref.FindText([]attachment.Attachment{other, wanted}), "wanted")
+	check.Equal(t, ref.FindText([]attachment.Attachment{other}), "")
 }
 
 func TestMatchesSession_RejectsOtherSession(t *testing.T) {

@@ -370,7 +370,7 @@ func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 		mayUseNewPolicy := b.Known == nil && it.step.PolicyHash == nil && !it.retriedPolicy
 
 		switch {
-		case settled.Status == Undecided && !settled.Follows:
+		case settled.Status == Undecided && !settled.Inherited:
 			// A batch does not wait. It reports this result, and reads the session's tip again for later steps.
 			undecided = &settled.ProofResult
 			delete(b.chains, session)
@@ -380,7 +380,7 @@ func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 		case settled.Status == Undecided && undecided.Problem != nil:
 			// The earlier step's problem explains more than this step's own refusal.
 			it.ProofResult = *undecided
-		case settled.Status == Dead && settled.Follows, settled.Status == Invalid && isRetrying:
+		case settled.Status == Dead && settled.Inherited, settled.Status == Invalid && isRetrying:
 			// The parent was not accepted, so re-sign the step on the last accepted one. An invalid step is also queued
 			// again behind a retried one, because it carries the result of the call before it.
 			it.Submission = nil

@@ -138,9 +138,9 @@ func (s StepStatus) String() string {
 type Settlement[T any] struct {
 	ID     T
 	Status StepStatus
-	// Follows reports whether the step is undecided or dead only because an earlier step in the chain is. If so, its
+	// Inherited reports whether the step is undecided or dead only because an earlier step in the chain is. If so, its
 	// own result is not meaningful.
-	Follows bool
+	Inherited bool
 	wire.ProofResult
 }
 
@@ -257,7 +257,7 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 			result = results[i]
 		}
 		status, follows := c.statusInBatch(&link, result, neverNode, now)
-		settlements[i] = Settlement[T]{ID: link.ID, Status: status, Follows: follows, ProofResult: result}
+		settlements[i] = Settlement[T]{ID: link.ID, Status: status, Inherited: follows, ProofResult: result}
 
 		if status == Undecided {
 			neverNode[link.digest] = false
@@ -289,7 +289,7 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 
 // statusInBatch returns a link's status, given its own result and what happened to its parent in the same batch. It may
 // mark the chain as outdated. neverNode has the digest of every earlier link of the batch, with true if that link can
-// no longer be accepted. For follows, see [Settlement.Follows].
+// no longer be accepted. For follows, see [Settlement.Inherited].
 func (c *stepChain[T]) statusInBatch(
 	link *Link[T], result wire.ProofResult, neverNode map[string]bool, now time.Time,
 ) (status StepStatus, follows bool) {

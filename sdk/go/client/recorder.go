@@ -398,7 +398,7 @@ func (r *Recorder) sendPending(ctx context.Context) (deadErr, err error) {
 		s.result = settled.ProofResult
 
 		// The result was caused by an earlier step, and says nothing about this one.
-		if settled.Follows {
+		if settled.Inherited {
 			s.result = wire.ProofResult{}
 		}
 
@@ -416,7 +416,7 @@ func (r *Recorder) sendPending(ctx context.Context) (deadErr, err error) {
 			s.done = s.noResign
 			deadErr = cmp.Or(deadErr, settled.Err())
 		case Undecided:
-			if !settled.Follows {
+			if !settled.Inherited {
 				err = cmp.Or(err, settled.Err())
 			}
 		}

@@ -41,7 +41,7 @@ func TestPassageFinder_CountsOnlyValidReports(t *testing.T) {
 		check.Eventually(t, check.Patience, "the index catches up", func() bool {
 			return check.Must(region.Entries(ctx, wire.EntryQuery{Limit: 1}, "")).Behind == nil
 		})
-		got := check.Must(search.Round(ctx))
+		got := check.Must(search.RunRound(ctx))
 		if got.Reports != reports {
 			t.Fatalf("after %s: %d reports, want %d", after, got.Reports, reports)
 		}

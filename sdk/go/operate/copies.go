@@ -40,12 +40,12 @@ type CopyFinder struct {
 	Progress func(done, total int64)
 }
 
-// Copies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure. The
-// erasure's session may be a conversation.
+// FindCopies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure.
+// The erasure's session may be a conversation.
 //
 // A voter cannot count the attachments in its archive. On a pruned node, known therefore lists the erasure's digests or
 // its session, if they occur in the ledger.
-func (f CopyFinder) Copies(ctx context.Context, erasure Erasure) (copies, known []string, err error) {
+func (f CopyFinder) FindCopies(ctx context.Context, erasure Erasure) (copies, known []string, err error) {
 	search, err := f.newSearch(ctx, erasure)
 	if err != nil {
 		return nil, nil, err
@@ -115,7 +115,7 @@ type copySearch struct {
 
 	// The remaining fields matter only on a pruned node.
 	scan              *ledgerScan     // nil on any other node
-	known             map[string]bool // see [CopyFinder.Copies]
+	known             map[string]bool // see [CopyFinder.FindCopies]
 	agentRegisteredAt outcome.Time    // when the erasure's agent was registered; 0 if it is unknown
 	sawSessionOpen    bool            // the earliest entry read of the erasure's session opened it
 	isOpenEnded       bool            // the selection has no known first entry, such as a conversation

@@ -52,7 +52,7 @@ func TestCopies_FindsAllOrFails(t *testing.T) {
 		{Erasure{Session: "s"}, digests[2:]},
 	} {
 		failEachRequest(t, responses, func(region *client.Client) error {
-			got, _, err := CopyFinder{Region: region}.Copies(t.Context(), c.erasure)
+			got, _, err := CopyFinder{Region: region}.FindCopies(t.Context(), c.erasure)
 			if want := slices.Sorted(slices.Values(c.want)); err == nil && !slices.Equal(got, want) {
 				t.Errorf("%+v: got %q, want %q", c.erasure, got, want)
 			}
@@ -67,7 +67,7 @@ func TestCopies_ReportsIncompleteIndex(t *testing.T) {
 		"has pruned entries since": {FirstEntry: 256},
 	} {
 		region := dialScriptedNode(map[string]any{"/v1/status": wire.Status{}, "/v1/calls": page})
-		_, _, err := CopyFinder{Region: region}.Copies(t.Context(), Erasure{Session: "chat"})
+		_, _, err := CopyFinder{Region: region}.FindCopies(t.Context(), Erasure{Session: "chat"})
 		wantError(t, err, want)
 	}
 }
@@ -78,7 +78,7 @@ func TestCopies_ReportsUnavailableArguments(t *testing.T) {
 	call.ArgumentsState = wire.ArgumentsUnavailable
 	responses["/v1/calls?session=s"] = wire.CallPage{Calls: []wire.Call{call}}
 
-	_, _, err := CopyFinder{Region: dialScriptedNode(responses)}.Copies(t.Context(), Erasure{Session: "s"})
+	_, _, err := CopyFinder{Region: dialScriptedNode(responses)}.FindCopies(t.Context(), Erasure{Session: "s"})
 	wantError(t, err, "lacks the arguments of 1 call")
 }
 
@@ -99,7 +99,7 @@ func TestCopies_PrunedIndexIsNoDigestPrefix(t *testing.T) {
 func TestCopies_SelectsAgentOnlyByID(t *testing.T) {
 	responses, _ := nodeWithApprovedCall()
 	copiesOf := func(agentID string) []string {
-		copies, _, err := CopyFinder{Region: dialScriptedNode(responses)}.Copies(t.Context(), Erasure{AgentID: agentID})
+		copies, _, err := CopyFinder{Region: dialScriptedNode(responses)}.FindCopies(t.Context(), Erasure{AgentID: agentID})
 		check.NoError(t, err)
 		return copies
 	}
@@ -111,7 +111,7 @@ func TestCopies_SelectsAgentOnlyByID(t *testing.T) {
 func TestCopies_RejectsConversationOfSeveralAgents(t *testing.T) {
 	search := func(calls ...wire.Call) error {
 		region := dialScriptedNode(map[string]any{"/v1/status": wire.Status{}, "/v1/calls": wire.CallPage{Calls: calls}})
-		_, _, err := CopyFinder{Region: region}.Copies(t.Context(), Erasure{Session: "chat"})
+		_, _, err := CopyFinder{Region: region}.FindCopies(t.Context(), Erasure{Session: "chat"})
 		return err
 	}
 	ada := wire.Call{AgentID: "ada", Session: "s1", Conversation: "chat"}

@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// RegionChanges describes the changes in the next federation document, one line per region. mirrors is the result of
-// [Mirrors].
-func RegionChanges(current, next *federation.Document, mirrors map[string]Mirror) (lines []string) {
+// DescribeRegionChanges describes the changes in the next federation document, one line per region. mirrors is the
+// result of [FetchMirrors].
+func DescribeRegionChanges(current, next *federation.Document, mirrors map[string]Mirror) (lines []string) {
 	for i := range current.Regions {
 		if _, stays := next.Region(current.Regions[i].Name); !stays {
 			lines = append(lines, current.Regions[i].Name+": leaves the federation")
@@ -74,8 +74,8 @@ type Mirror struct {
 	Attested int64
 }
 
-// Mirrors describes a node's mirror of each other region.
-func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
+// FetchMirrors describes a node's mirror of each other region.
+func FetchMirrors(ctx context.Context, c *client.Client) map[string]Mirror {
 	mirrors := map[string]Mirror{}
 	status, err := c.Status(ctx)
 	if err != nil {
@@ -162,8 +162,8 @@ func formatKeysNotIn(keys, others []federation.Key) string {
 	return strings.Join(list, ", ")
 }
 
-// ConstitutionChanges returns a diff of two documents' constitutions, or "" if they are equal.
-func ConstitutionChanges(current, next *federation.Document) string {
+// DiffConstitutions returns a diff of two documents' constitutions, or "" if they are equal.
+func DiffConstitutions(current, next *federation.Document) string {
 	var texts [2]bytes.Buffer
 	for i, d := range []*federation.Document{current, next} {
 		whole := *next // everything else is equal, so the diff shows only the constitution
@@ -182,9 +182,9 @@ func ConstitutionChanges(current, next *federation.Document) string {
 		current.Version, next.Version, lines)
 }
 
-// ApprovalsMissing returns a message describing the approvals that a federation document still requires, or "" if it
-// has enough. next is nil if the node does not have the document.
-func ApprovalsMissing(current, next *federation.Document, approved []string) string {
+// DescribeMissingApprovals returns a message describing the approvals that a federation document still requires, or ""
+// if it has enough. next is nil if the node does not have the document.
+func DescribeMissingApprovals(current, next *federation.Document, approved []string) string {
 	var affected []string
 	if next != nil {
 		affected = slices.DeleteFunc(current.ChangedRegions(next), func(name string) bool {
@@ -206,10 +206,10 @@ func ApprovalsMissing(current, next *federation.Document, approved []string) str
 	return fmt.Sprintf("It requires approval from %d more, including %s (affected by the change).", missing, names)
 }
 
-// VotesMissing returns a message if too few regions can vote to adopt a successor to a federation document, and ""
-// otherwise. status may come from any node.
-func VotesMissing(current *federation.Document, status *wire.Status) string {
-	unable := status.CannotVote()
+// DescribeMissingVotes returns a message if too few regions can vote to adopt a successor to a federation document, and
+// "" otherwise. status may come from any node.
+func DescribeMissingVotes(current *federation.Document, status *wire.Status) string {
+	unable := status.RegionsUnableToVote()
 	needed := federation.DecisionQuorum(len(current.Regions))
 	if len(current.Regions) == 1 || len(current.Regions)-len(unable) >= needed {
 		return ""

@@ -30,7 +30,7 @@ func TestRegionChanges(t *testing.T) {
 		if next.Generation > 0 {
 			want += "; your voters will set aside their mirror of it and keep it for their retention period"
 		}
-		if got := RegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Attested: 85}}); !slices.Equal(got, []string{want}) {
+		if got := DescribeRegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Attested: 85}}); !slices.Equal(got, []string{want}) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -73,7 +73,7 @@ func TestReadmission_WarnsOfRunningRegionAndMissingVotes(t *testing.T) {
 		if got := ReadmissionWarning(next, &c.status); !says(got, c.warning) {
 			t.Errorf("%s: the warning is %q, want %q", name, got, c.warning)
 		}
-		if got := VotesMissing(current, &c.status); !says(got, c.blocked) {
+		if got := DescribeMissingVotes(current, &c.status); !says(got, c.blocked) {
 			t.Errorf("%s: VotesMissing returns %q, want %q", name, got, c.blocked)
 		}
 	}

@@ -152,7 +152,7 @@ func (l *ledgerScan) attachmentReader(ctx context.Context) calls.ReadFunc {
 		if l.attachments == nil {
 			err = l.loadAttachments(ctx)
 		}
-		return ref.In(l.attachments[ref.Entry]), false, err
+		return ref.FindText(l.attachments[ref.Entry]), false, err
 	}
 }
 

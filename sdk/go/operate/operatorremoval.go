@@ -6,19 +6,19 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Fate describes how removing operators affects a grant.
-type Fate int
+// RemovalEffect describes how removing operators affects a grant.
+type RemovalEffect int
 
 // Fate values, in increasing order of severity.
 const (
-	Unaffected Fate = iota // the grant is already inactive or does not involve the removed operators
-	Kept                   // the grant is transferred to the successor
-	Outlives               // the grant would be revoked, but belongs to a voter or region, which remains
+	Unaffected RemovalEffect = iota // the grant is already inactive or does not involve the removed operators
+	Kept                            // the grant is transferred to the successor
+	Outlives                        // the grant would be revoked, but belongs to a voter or region, which remains
 	Revoked
 )
 
-// FateOf predicts how the removals will affect a grant.
-func FateOf(g *wire.Grant, removals []entry.Removal) Fate {
+// RemovalEffectOf predicts how the removals will affect a grant.
+func RemovalEffectOf(g *wire.Grant, removals []entry.Removal) RemovalEffect {
 	state := grant.State(g.State)
 	if state != grant.Active && state != grant.Pending {
 		return Unaffected

@@ -54,16 +54,16 @@ func (f *PassageFinder) Watch(ctx context.Context, onRound func(FinderResult, er
 			continue
 		}
 
-		result, err := f.Round(ctx)
+		result, err := f.RunRound(ctx)
 		if ctx.Err() == nil {
 			onRound(result, err)
 		}
 	}
 }
 
-// Round runs one search and publishes the passages not yet published in the current hour. It is safe to retry after an
-// error.
-func (f *PassageFinder) Round(ctx context.Context) (FinderResult, error) {
+// RunRound runs one search and publishes the passages not yet published in the current hour. It is safe to retry after
+// an error.
+func (f *PassageFinder) RunRound(ctx context.Context) (FinderResult, error) {
 	f.lastReportMarker = ""
 	marker, err := f.latestReportMarker(ctx)
 	if err != nil {

@@ -29,17 +29,17 @@ func TestPassageFinder_ForgetsPublishedPassagesAfterRepublishInterval(t *testing
 	synctest.Test(t, func(t *testing.T) {
 		cfg := client.Config{URLs: []string{"http://eu"}, HTTPClient: &http.Client{Transport: emptyRegion{}}}
 		finder := &PassageFinder{Region: check.Must(client.New(cfg))}
-		check.Must(finder.Round(t.Context()))
+		check.Must(finder.RunRound(t.Context()))
 		finder.published["a passage"] = 2
 
 		<-time.After(republishInterval - time.Second)
-		check.Must(finder.Round(t.Context()))
+		check.Must(finder.RunRound(t.Context()))
 		if len(finder.published) != 1 {
 			t.Errorf("just before the interval ends, the published passages are %v, want one", finder.published)
 		}
 
 		<-time.After(time.Second)
-		check.Must(finder.Round(t.Context()))
+		check.Must(finder.RunRound(t.Context()))
 		if len(finder.published) != 0 {
 			t.Errorf("after the interval, the published passages are %v, want none", finder.published)
 		}
@@ -53,7 +53,7 @@ func TestPassageFinder_FailsUnlessItReadsAllReports(t *testing.T) {
 		"/v1/proofs/d/attachments": []byte(`{"attachments":[]}`),
 	}
 	round := func(c *client.Client) error {
-		_, err := (&PassageFinder{Region: c}).Round(t.Context())
+		_, err := (&PassageFinder{Region: c}).RunRound(t.Context())
 		return err
 	}
 	failEachRequest(t, responses, round)

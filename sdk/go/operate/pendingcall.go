@@ -49,8 +49,8 @@ type PendingCall struct {
 // Argument is one named value of a call, in full.
 type Argument struct{ Name, Text string }
 
-// Arguments returns the fields of a JSON object. Any other value becomes the argument "input".
-func Arguments(input pci.Value) (all []Argument) {
+// ListArguments returns the fields of a JSON object. Any other value becomes the argument "input".
+func ListArguments(input pci.Value) (all []Argument) {
 	fields := input.Fields()
 	if input.Kind() != pci.ObjectKind && input != (pci.Value{}) {
 		fields = []pci.Field{{Name: "input", Value: input}}
@@ -110,8 +110,8 @@ func (c *PendingCall) parseDetails() error {
 
 	c.Tool = details.Tool
 	c.Dir = details.Dir
-	c.Input = Arguments(input)
-	c.Context = Arguments(facts)
+	c.Input = ListArguments(input)
+	c.Context = ListArguments(facts)
 	if details.Resource != "" {
 		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
 	}

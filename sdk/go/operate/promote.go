@@ -55,7 +55,7 @@ func (o *Operator) Promote(ctx context.Context, invitees []wire.Grant, replaces 
 		if promotions[i].Unfinished != nil {
 			continue
 		}
-		if err := o.Await(ctx, change); err != nil {
+		if err := o.AwaitVoterChange(ctx, change); err != nil {
 			return nil, fmt.Errorf("%s was accepted but is not voting yet: %w. "+
 				"The region will finish the promotion later; check `bizra status`", change.Joins.Name, err)
 		}
@@ -84,7 +84,7 @@ func (o *Operator) planPromotions(s *wire.Status, invitees []wire.Grant, replace
 		}
 
 		changes[i].Joins = &NewVoter{Name: g.Name, Key: refs[i].Key, Addresses: bestAddresses(g.Addresses)}
-		if changes[i], err = o.Resolve(changes[i], s); err != nil {
+		if changes[i], err = o.ResolveVoterChange(changes[i], s); err != nil {
 			return nil, err
 		}
 	}

@@ -59,8 +59,8 @@ func findTeamMemberKey(ctx context.Context, c *client.Client, name string) (stri
 	return agent.PublicKey, nil
 }
 
-// Layers returns the federation's constitution in a policy, and the region's own layer, which may be empty.
-func Layers(policy *client.Policy) (*constitution.Constitution, *constitution.Layer, error) {
+// ParseLayers returns the federation's constitution in a policy, and the region's own layer, which may be empty.
+func ParseLayers(policy *client.Policy) (*constitution.Constitution, *constitution.Layer, error) {
 	if len(policy.Constitution) == 0 {
 		return nil, nil, client.ErrNoConstitution
 	}

@@ -27,7 +27,7 @@ func TestRegionRules_RejectForgedSignature(t *testing.T) {
 
 	for isGenuine, proof := range map[bool]*pci.Envelope{true: genuine, false: fsmtest.ForgeProof(genuine)} {
 		policy.RegionRules = proof.Canonical()
-		_, own, err := Layers(policy)
+		_, own, err := ParseLayers(policy)
 		if (err == nil) != isGenuine {
 			t.Errorf("genuine: %t: Layers returns the error %v", isGenuine, err)
 		}

@@ -33,8 +33,8 @@ type VoterChange struct {
 	Leaves, Leads string
 }
 
-// Resolve returns the change with voter names replaced by the keys listed in a status.
-func (o *Operator) Resolve(change VoterChange, s *wire.Status) (_ VoterChange, err error) {
+// ResolveVoterChange returns the change with voter names replaced by the keys listed in a status.
+func (o *Operator) ResolveVoterChange(change VoterChange, s *wire.Status) (_ VoterChange, err error) {
 	switch _, parseErr := federation.ParseKey(change.Leaves); {
 	case change.Leads != "":
 		change.Leads, err = findVoterKey(s, change.Leads)
@@ -54,7 +54,7 @@ func (o *Operator) Resolve(change VoterChange, s *wire.Status) (_ VoterChange, e
 	return change, err
 }
 
-// Action returns the action for a change from [Operator.Resolve].
+// Action returns the action for a change from [Operator.ResolveVoterChange].
 func (v VoterChange) Action() Action {
 	var data map[string]any
 	switch {
@@ -78,9 +78,9 @@ func (v VoterChange) Action() Action {
 	return Action{Name: action.RegionVoter, Data: data}
 }
 
-// Await waits until the node's status reflects a change from [Operator.Resolve]. It ignores errors, because a departing
-// node may be unresponsive for a while. If the wait is long, it logs the reason once.
-func (o *Operator) Await(ctx context.Context, change VoterChange) error {
+// AwaitVoterChange waits until the node's status reflects a change from [Operator.ResolveVoterChange]. It ignores
+// errors, because a departing node may be unresponsive for a while. If the wait is long, it logs the reason once.
+func (o *Operator) AwaitVoterChange(ctx context.Context, change VoterChange) error {
 	for polls := 1; ; polls++ {
 		s, err := o.Client.Status(ctx)
 		if err == nil && change.isComplete(s) {

@@ -44,7 +44,7 @@ func TestResolve_RequiresKeyWhenCosigning(t *testing.T) {
 		leaves string
 		valid  bool
 	}{{first, "eu-1", true}, {first, "eu-2", false}, {first, "", false}, {second, key, true}, {second, "eu-1", false}} {
-		change, err := c.by.Resolve(VoterChange{Leaves: c.leaves}, s)
+		change, err := c.by.ResolveVoterChange(VoterChange{Leaves: c.leaves}, s)
 		if c.valid {
 			check.Equal(t, change.Action().leavingVoter(), key)
 		}

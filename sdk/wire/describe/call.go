@@ -45,9 +45,9 @@ func MainEffect(c *wire.Call) string {
 
 	// The sender may have signed the main effect only to hide another.
 	if c.Established != nil {
-		return Does(*c.Established) + "; " + Does(*c.Main)
+		return EffectWithLabels(*c.Established) + "; " + EffectWithLabels(*c.Main)
 	}
-	return Does(*c.Main)
+	return EffectWithLabels(*c.Main)
 }
 
 // CallTime returns the time of a call, followed by the one that its agent claims, if that differs.

@@ -86,7 +86,7 @@ const (
 	FactCommand  = "command"
 	FactInput    = "input"
 	FactAgent    = "agent"
-	FactFolder   = "dir"
+	FactDir      = "dir"
 	FactTool     = "tool"
 	FactVerdict  = "verdict"
 	FactRule     = "rule"
@@ -121,7 +121,7 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 	list.add("call", call.ID+", "+formatCallTimes(call, now.Location()))
 	list.add(FactAgent, strings.TrimSuffix(call.AgentID+", for "+call.Person, ", for "))
 	list.add("subagent", call.Subagent)
-	list.add(FactFolder, call.Dir)
+	list.add(FactDir, call.Dir)
 	list.add(FactTool, call.Tool)
 	if call.Description != "" {
 		list.add("purpose", strconv.Quote(call.Description)+", as the agent describes it")
@@ -166,7 +166,7 @@ func (f *factList) addEffects(c *wire.Call) {
 
 	label := "effects"
 	for _, e := range c.Effects {
-		f.add(label, Does(e)+source)
+		f.add(label, EffectWithLabels(e)+source)
 		label = ""
 	}
 	f.addTargets(c.Targets)

@@ -27,17 +27,18 @@ func Result(result string) string {
 // Effect describes an effect without its labels: "deletes all data".
 func Effect(e effect.Effect) string {
 	e.Labels = ""
-	return Does(e)
+	return EffectWithLabels(e)
 }
 
-// Does describes an effect with its labels: "deletes all data in production".
-func Does(e effect.Effect) string {
+// EffectWithLabels describes an effect with its labels: "deletes all data in production".
+func EffectWithLabels(e effect.Effect) string {
 	verb, rest, _ := strings.Cut(e.String(), " ")
 	return verb + "s " + rest
 }
 
-// To describes an effect for use after words such as "would": "delete all data in production permanently".
-func To(e effect.Effect) string {
+// EffectInfinitive describes an effect for use after words such as "would": "delete all data in production
+// permanently".
+func EffectInfinitive(e effect.Effect) string {
 	text := e.String()
 	if e.Lost && e.Does == effect.Delete {
 		text += " permanently"

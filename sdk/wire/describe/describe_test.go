@@ -39,6 +39,6 @@ func TestEffect(t *testing.T) {
 		{effect.Effect{Does: "write", What: "code", Where: "remote", Whole: true}, "deploys code", "deploy code"},
 	} {
 		check.Equal(t, describe.Effect(c.effect), c.does)
-		check.Equal(t, describe.To(c.effect), c.to)
+		check.Equal(t, describe.EffectInfinitive(c.effect), c.to)
 	}
 }

@@ -209,7 +209,7 @@ func scoreLines(details *outcome.Details) (gates []Gate) {
 func fidelityText(details *outcome.Details) string {
 	reason := details.Fate.Scores.Fidelity.Reason
 	if hidden := details.HiddenEffect(); reason == fate.ReasonHiddenEffect && hidden.Changes() {
-		return "declared no changes, but " + Does(hidden)
+		return "declared no changes, but " + EffectWithLabels(hidden)
 	}
 	return reason.Phrase()
 }
@@ -340,8 +340,8 @@ func Reason(gate wire.Gate, message string) string {
 	return gate.Title() + ": " + strings.TrimSuffix(first, ".")
 }
 
-// Wasted describes how many of a session's calls made no progress. It returns "" if there are no calls.
-func Wasted(t *wire.Trace) string {
+// WastedCalls describes how many of a session's calls made no progress. It returns "" if there are no calls.
+func WastedCalls(t *wire.Trace) string {
 	if t.Total.Calls == 0 {
 		return ""
 	}

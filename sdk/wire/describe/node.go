@@ -34,9 +34,9 @@ func Headline(findings []wire.Finding) string {
 	}
 }
 
-// Signing describes how many regions are signing the checkpoints of a node's region, as in "3 of 4". It returns "" if
-// the node cannot determine the number.
-func Signing(s *wire.Status) string {
+// SigningRegions describes how many regions are signing the checkpoints of a node's region, as in "3 of 4". It returns
+// "" if the node cannot determine the number.
+func SigningRegions(s *wire.Status) string {
 	count, exact := s.Signing()
 	if !exact {
 		return ""
@@ -49,7 +49,7 @@ func Quorum(s *wire.Status) string {
 	quorum := s.Attestation.Needed + 1
 	switch count, exact := s.Signing(); {
 	case exact:
-		return fmt.Sprintf("%s regions are signing; a certificate requires %d.", Signing(s), quorum)
+		return fmt.Sprintf("%s regions are signing; a certificate requires %d.", SigningRegions(s), quorum)
 	case count < quorum:
 		return fmt.Sprintf("Too few regions are signing; a certificate requires %d.", quorum)
 	default:
@@ -79,8 +79,8 @@ func Advice(finding wire.Finding) string {
 	return finding.Advice
 }
 
-// IfMoved returns advice for a node that cannot reach its voters, in case their addresses have changed.
-func IfMoved(node string) string {
+// MovedVotersAdvice returns advice for a node that cannot reach its voters, in case their addresses have changed.
+func MovedVotersAdvice(node string) string {
 	return "If the servers have moved, restart " + node + " with `--join MULTIADDR`, using a voter's address."
 }
 

@@ -17,7 +17,7 @@ func RuleReason(r *outcome.RuleDecision) string {
 	case r.Above != nil:
 		return r.Above.String()
 	case r.Effect != effect.Effect{}:
-		return "would " + To(r.Effect)
+		return "would " + EffectInfinitive(r.Effect)
 	case r.Verdict == effect.Ask:
 		return "this call requires approval"
 	}

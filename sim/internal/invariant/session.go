@@ -67,7 +67,7 @@ func (s *sessions) audit() error {
 
 		h.changed = len(h.pending) > 0
 		s.checks.Add(int64(len(history)))
-		switch linear.Explained(history, sessionCheckMax) {
+		switch linear.CheckHistory(history, sessionCheckMax) {
 		case porcupine.Illegal:
 			s.Violatedf("session %s of %s is not linearizable: no order explains its %d operations",
 				id, h.region, len(history))

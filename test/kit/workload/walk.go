@@ -176,7 +176,7 @@ func (w *Walk) take(results []wire.ProofResult) error {
 	for _, s := range w.chain.Settle(results, now) {
 		temporary := s.Problem != nil && s.Problem.Temporary()
 		switch {
-		case s.Status == client.Undecided && (s.Follows || temporary):
+		case s.Status == client.Undecided && (s.Inherited || temporary):
 			continue
 		case s.Err() != nil:
 			return s.Err()

@@ -56,15 +56,15 @@ func (s *settings) simulateInProcess(cmd *cobra.Command) (*report.Report, error)
 	defer dog.Stop()
 
 	profiles := &measure.Profiles{Prefix: s.profile}
-	if err := profiles.Saw(sim.PhaseBootstrap); err != nil {
+	if err := profiles.EnterPhase(sim.PhaseBootstrap); err != nil {
 		return nil, err
 	}
 
 	rep, err := sim.Simulate(cmd.Context(), plan, func(p sim.Progress) {
-		dog.Saw(p)
+		dog.Observe(p)
 		adjustMemory()
 		bar.show(p)
-		_ = profiles.Saw(p.Phase) // End returns the error
+		_ = profiles.EnterPhase(p.Phase) // End returns the error
 	})
 	bar.clear()
 	return rep, errors.Join(err, profiles.End(), endTrace())

@@ -172,7 +172,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 
 	// The voter to replace is fixed by its key now, because its name could pass to another one while we wait.
 	if opts.replace != "" {
-		change, err := operator.Resolve(operate.VoterChange{Leaves: opts.replace}, status)
+		change, err := operator.ResolveVoterChange(operate.VoterChange{Leaves: opts.replace}, status)
 		if err != nil {
 			return err
 		}

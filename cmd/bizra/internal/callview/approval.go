@@ -113,7 +113,7 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 		row("counts", amount.Name+": "+amount.Text)
 	}
 	for _, e := range call.Effects {
-		row("effect", describe.To(e))
+		row("effect", describe.EffectInfinitive(e))
 	}
 
 	rules := cmp.Or(strings.Join(call.Rules, ", "), "a rule on the agent's machine")

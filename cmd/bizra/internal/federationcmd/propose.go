@@ -101,7 +101,7 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, _ []string) error 
 		return err
 	}
 
-	showChanges(cmd, was, next, operate.Mirrors(cmd.Context(), region))
+	showChanges(cmd, was, next, operate.FetchMirrors(cmd.Context(), region))
 	if err := errors.Join(opts.checkTolerance(was, next), checkKeysCopied(cmd, newKeys)); err != nil {
 		return err
 	}
@@ -141,14 +141,14 @@ func checkKeysCopied(cmd *cobra.Command, keys []setup.KeyFile) error {
 
 // showChanges prints what a document changes.
 func showChanges(cmd *cobra.Command, was, next *federation.Document, mirrored map[string]operate.Mirror) {
-	changes := operate.RegionChanges(was, next, mirrored)
+	changes := operate.DescribeRegionChanges(was, next, mirrored)
 	for i := range next.Regions {
 		if r := &next.Regions[i]; r.Generation == next.Version {
 			changes = append(changes, r.Name+": has the fingerprint "+setup.Fingerprint(r))
 		}
 	}
 
-	changes = append(changes, operate.ConstitutionChanges(was, next))
+	changes = append(changes, operate.DiffConstitutions(was, next))
 	cli.Note(cmd, "%s", strings.Join(changes, "\n"))
 }
 
@@ -223,7 +223,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	}
 
 	// The limit of the approval must come from the very numbers that are shown.
-	mirrored := operate.Mirrors(cmd.Context(), region)
+	mirrored := operate.FetchMirrors(cmd.Context(), region)
 	showChanges(cmd, was, next, mirrored)
 	if err := errors.Join(opts.checkTolerance(was, next), opts.chooseLoss(cmd, next, mirrored)); err != nil {
 		return err
@@ -365,7 +365,7 @@ func writeFederationStatus(
 			"\nThis node has no pending proposals. Proposals from other regions arrive within seconds. "+
 				"To create one, see `bizra federation propose --help`.")
 	}
-	mirrored := operate.Mirrors(ctx, region)
+	mirrored := operate.FetchMirrors(ctx, region)
 	for i := range st.Proposals {
 		next, _ := operate.DocumentByDigest(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
 		writeProposal(cmd, w, &st.Proposals[i], was, next, mirrored, own)
@@ -382,7 +382,7 @@ func writeProposal(
 			next.Readmitted().Name, setup.Fingerprint(next.Readmitted()))
 	}
 	if next != nil {
-		for _, line := range operate.RegionChanges(was, next, mirrored) {
+		for _, line := range operate.DescribeRegionChanges(was, next, mirrored) {
 			fmt.Fprintf(w, "  %s\n", line)
 		}
 		if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
@@ -394,7 +394,7 @@ func writeProposal(
 	}
 
 	fmt.Fprintf(w, "Approved by %s. ", cmp.Or(strings.Join(proposal.Approved, ", "), "no region yet"))
-	if missing := operate.VotesMissing(was, own); missing != "" {
+	if missing := operate.DescribeMissingVotes(was, own); missing != "" {
 		fmt.Fprintln(w, missing)
 		return
 	}
@@ -403,7 +403,7 @@ func writeProposal(
 		return
 	}
 
-	missing := operate.ApprovalsMissing(was, next, proposal.Approved)
+	missing := operate.DescribeMissingApprovals(was, next, proposal.Approved)
 	if missing == "" {
 		fmt.Fprintln(w, "Enough regions have approved it, and they will adopt it within seconds.")
 		return

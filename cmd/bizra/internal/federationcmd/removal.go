@@ -126,7 +126,7 @@ func printAffectedGrants(cmd *cobra.Command, grants []wire.Grant, revoking []ent
 	var rows []string
 	for i := range grants {
 		g := &grants[i]
-		if operate.FateOf(g, revoking) == operate.Unaffected {
+		if operate.RemovalEffectOf(g, revoking) == operate.Unaffected {
 			continue
 		}
 
@@ -226,9 +226,9 @@ func (opts *removalOptions) findSuccessor(before, after *federation.Region) (fed
 
 // summarizeRemovals sums up what the removals do to the grants.
 func summarizeRemovals(cmd *cobra.Command, grants []wire.Grant, removals []entry.Removal) {
-	names := map[operate.Fate][]string{}
+	names := map[operate.RemovalEffect][]string{}
 	for i := range grants {
-		fate := operate.FateOf(&grants[i], removals)
+		fate := operate.RemovalEffectOf(&grants[i], removals)
 		names[fate] = append(names[fate], nameWithAgents(&grants[i]))
 	}
 
@@ -264,7 +264,7 @@ func describeRemainingAdmissions(grants []wire.Grant, removals []entry.Removal, 
 	for i := range grants {
 		g := &grants[i]
 		name := terminal.Escape(g.Name)
-		if operate.FateOf(g, removals) == operate.Outlives {
+		if operate.RemovalEffectOf(g, removals) == operate.Outlives {
 			fmt.Fprintf(&lines, "warning: %s %s keeps its access, although it was admitted by a removed operator.\n",
 				terminal.Escape(g.Role), name)
 		}

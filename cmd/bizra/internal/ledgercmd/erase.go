@@ -39,7 +39,7 @@ type eraseOptions struct {
 	unknown bool
 	yes     bool
 
-	known []string // see [operate.CopyFinder.Copies]
+	known []string // see [operate.CopyFinder.FindCopies]
 }
 
 func newCmdErase() *cobra.Command {
@@ -229,7 +229,7 @@ func (opts *eraseOptions) findCopies(
 	case opts.narrowsSession():
 		copies, err = finder.AttachmentsOfConversation(ctx, opts.session, opts.agent)
 	default:
-		copies, opts.known, err = finder.Copies(ctx, *erasure)
+		copies, opts.known, err = finder.FindCopies(ctx, *erasure)
 	}
 
 	switch {

@@ -159,7 +159,7 @@ func (opts *logOptions) noteWasted(cmd *cobra.Command, from callview.Source, ses
 	}
 	if c, err := opts.RegionOf(cmd, from); err == nil {
 		defer c.Close()
-		if wasted := describe.Wasted(callview.SessionTrace(cmd, c, session)); wasted != "" {
+		if wasted := describe.WastedCalls(callview.SessionTrace(cmd, c, session)); wasted != "" {
 			cli.Note(cmd, "%s", wasted)
 		}
 	}

@@ -201,7 +201,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	}
 
 	for _, fact := range describe.CallFacts(s.Call, time.Now()) {
-		if fact.Label == describe.FactFolder {
+		if fact.Label == describe.FactDir {
 			fact.Text = format.Tilde(fact.Text)
 		}
 		if fact.Label == describe.FactApproval {

@@ -65,7 +65,7 @@ func runModels(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 
 	s := &shownModels{
 		Listing: l,
-		Unsigned: slices.DeleteFunc(home.Unsigned(nil), func(c settings.Change) bool {
+		Unsigned: slices.DeleteFunc(home.UnsignedChanges(nil), func(c settings.Change) bool {
 			return c.Setting != settings.SettingModels
 		}),
 	}
@@ -156,7 +156,7 @@ func (s *shownModels) writeSpending(line terminal.LineFunc) {
 	for _, spent := range describe.SpentToday(s.Spending) {
 		line("today", "%s", spent)
 	}
-	if limits := settings.ShowLimits(s.Spending.Limits); len(limits) > 0 {
+	if limits := settings.FormatLimits(s.Spending.Limits); len(limits) > 0 {
 		line("limits", "%s", strings.Join(limits, ", "))
 	}
 }

@@ -59,7 +59,7 @@ func (opts *findOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	result, err := search.Round(cmd.Context())
+	result, err := search.RunRound(cmd.Context())
 	if err == nil {
 		err = showFound(cmd, result)
 	}
@@ -111,7 +111,7 @@ func namedFinders(cmd *cobra.Command, region *client.Client) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	law, _, err := operate.Layers(policy)
+	law, _, err := operate.ParseLayers(policy)
 	if err != nil {
 		return nil, err
 	}

@@ -96,7 +96,7 @@ func (opts *listOptions) read(cmd *cobra.Command, region *client.Client, _ []str
 
 	// No node knows these passages, but a question may have named one. A broken home must not hide the node's list.
 	if home, _ := target.HomeIfSetUp(); home != nil && f == (wire.PatternFilter{}) {
-		opts.own = injection.ExcerptsOf(home).Own()
+		opts.own = injection.ExcerptsOf(home).OwnPassages()
 	}
 
 	// The constitution needs a leader, which a list of other patterns does not.

@@ -99,7 +99,7 @@ func confirmReport(cmd *cobra.Command, excerpt *injection.Excerpt) error {
 }
 
 func listExcerpts(cmd *cobra.Command, excerpts injection.Excerpts) error {
-	held := excerpts.Held()
+	held := excerpts.ListHeld()
 	if len(held) == 0 {
 		return cli.Showf(cmd, held, "no calls from the last day have text to report\n")
 	}

@@ -78,7 +78,7 @@ func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
 	call := &policy.Call{Tool: tool, Input: input, Dir: dirs.Dir}
-	onDisk := a.disk.Simulate(call, policy.Environment{Own: own, Now: time.Now()}).Effects
+	onDisk := a.disk.Simulate(call, policy.Environment{BizraHome: own, Now: time.Now()}).Effects
 
 	isPrivate := sender.Attachments == client.AttachmentsNone
 	onlyOnDisk := func(e effect.Effect) bool { return !slices.Contains(found.Effects, e) }

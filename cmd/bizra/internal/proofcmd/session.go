@@ -151,7 +151,7 @@ func printSession(w io.Writer, session *shownSession) {
 		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %s reported\n",
 			u.Belief, u.Entropy, u.Potential, format.Count(session.Failed, "failure", "failures"))
 	}
-	if wasted := describe.Wasted(session.trace); wasted != "" {
+	if wasted := describe.WastedCalls(session.trace); wasted != "" {
 		fmt.Fprintln(w, wasted)
 	}
 	if len(session.Tips) == 0 {

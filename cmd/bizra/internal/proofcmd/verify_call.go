@@ -92,7 +92,7 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 
 func (c *callReport) writeTo(w io.Writer) {
 	for _, listed := range c.Effects {
-		fmt.Fprintf(w, "effect  %s (%s)\n", terminal.Escape(describe.Does(listed.Effect)), listed.By)
+		fmt.Fprintf(w, "effect  %s (%s)\n", terminal.Escape(describe.EffectWithLabels(listed.Effect)), listed.By)
 	}
 	if len(c.Effects) == 0 {
 		fmt.Fprintln(w, "effect  none declared or detected")

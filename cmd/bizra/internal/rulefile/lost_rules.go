@@ -35,7 +35,7 @@ func NoteChanges(cmd *cobra.Command, path string, was, next *constitution.Consti
 				path, key)
 		}
 	}
-	if loosened := settings.Loosened(settings.PolicyOf(was), settings.PolicyOf(next)); loosened != nil {
+	if loosened := settings.LoosenedSettings(settings.PolicyOf(was), settings.PolicyOf(next)); loosened != nil {
 		cli.Note(cmd, "%s loosens %s.", path, strings.Join(loosened, ", "))
 	}
 	return lost

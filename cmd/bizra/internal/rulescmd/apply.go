@@ -125,7 +125,7 @@ func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path str
 
 	// If the settings of this machine are protected, the hooks drop a rule only with the user's signature.
 	chosen := change.active.With(file)
-	if own && home.Protected() && now.Hash == chosen.Hash {
+	if own && home.IsProtected() && now.Hash == chosen.Hash {
 		return home.SignLayer(change.signer, chosen, opts.layer())
 	}
 	return nil

@@ -215,7 +215,7 @@ func newCheckResult(ruled *policy.Ruling) *checkResult {
 		result.Layer, _ = effect.SplitName(ruled.Rule)
 	}
 
-	for _, rule := range ruled.Asking {
+	for _, rule := range ruled.ApprovalRules {
 		if rule.By != "" && ruled.Verdict == effect.Ask && !slices.Contains(result.By, rule.By) {
 			result.By = append(result.By, rule.By)
 		}
@@ -255,7 +255,7 @@ func (r *checkResult) writeTo(w io.Writer) {
 
 	label := "effects"
 	for _, e := range r.Effects {
-		line(label, describe.Does(e))
+		line(label, describe.EffectWithLabels(e))
 		label = ""
 	}
 

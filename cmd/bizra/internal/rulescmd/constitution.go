@@ -150,7 +150,7 @@ func projectRulesPath() string {
 }
 
 func writeModelBudget(w io.Writer, limits budget.Limits) {
-	if shown := settings.ShowLimits(limits); shown != nil {
+	if shown := settings.FormatLimits(limits); shown != nil {
 		fmt.Fprintf(w, "budget       %s: enforced by gateways; the region does not deny proofs for exceeding it\n",
 			strings.Join(shown, ", "))
 	}

@@ -182,7 +182,7 @@ func writeReplay(w io.Writer, report *hook.Report) {
 	for _, e := range report.Interruptions {
 		var effects []string
 		for _, f := range e.Effects {
-			effects = append(effects, describe.Does(f))
+			effects = append(effects, describe.EffectWithLabels(f))
 		}
 		fmt.Fprintf(w, "\n%s  %s by rule %s\n  dir      %s\n  %-8s %s\n  matched  %s\n  effects  %s\n",
 			terminal.Escape(e.Time), e.Verdict, e.Rule,

@@ -30,7 +30,7 @@ func (s *Service) retentionPeriod() retention.Keep {
 // the index.
 func (s *Service) deleteOldRecords(ctx context.Context, days int, hasTeam bool) error {
 	for {
-		err := homefile.KeepDays(s.cfg.Dir.Path(outbox.DirRejected), days)
+		err := homefile.PruneByDay(s.cfg.Dir.Path(outbox.DirRejected), days)
 		if hasTeam {
 			err = errors.Join(err, s.index.KeepDays(ctx, days))
 		}

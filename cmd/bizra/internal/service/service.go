@@ -236,12 +236,12 @@ func (s *Service) superviseVoter(ctx context.Context, cfg node.Config) error {
 		}
 
 		failure := fmt.Errorf("node %s has stopped: %w", s.voter.Name(), s.voter.Failure())
-		if !s.cfg.Dir.DiskFull() {
+		if !s.cfg.Dir.IsDiskFull() {
 			return failure
 		}
 
 		_ = s.closeVoter() // it cannot write, and the next start replays Raft's log
-		for s.cfg.Dir.DiskFull() {
+		for s.cfg.Dir.IsDiskFull() {
 			if err := periodic.Sleep(ctx, roomInterval); err != nil {
 				return err
 			}

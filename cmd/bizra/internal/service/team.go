@@ -55,7 +55,7 @@ func (t *Team) Save(dir homedir.Dir) error {
 func CheckTeamSigned(dir homedir.Dir) error {
 	g, err := settings.Open(string(dir))
 	changesTeam := func(c settings.Change) bool { return c.Setting == settings.SettingTeam }
-	if err == nil && slices.ContainsFunc(g.Unsigned(nil), changesTeam) {
+	if err == nil && slices.ContainsFunc(g.UnsignedChanges(nil), changesTeam) {
 		return fmt.Errorf("%s has unsigned changes, so records are not being submitted: revert the changes, "+
 			"or sign them with `bizra hook sign`", format.Tilde(dir.Path(settings.FileTeam)))
 	}

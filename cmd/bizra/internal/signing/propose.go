@@ -52,7 +52,7 @@ func Propose(
 	}
 
 	text := "Enough regions have approved it, and they will adopt it within seconds."
-	if missing := operate.ApprovalsMissing(was, next, proposal.Approved); missing != "" {
+	if missing := operate.DescribeMissingApprovals(was, next, proposal.Approved); missing != "" {
 		command := fmt.Sprintf("bizra federation approve %.4x --operator-key FILE", next.Digest())
 		text = missing + " To approve it, an operator of another region runs:\n\n  " + format.Command(command) + "\n"
 		if advice := DevApprovalAdvice(cmd, was, next, proposal.Approved); advice != "" {
@@ -62,7 +62,7 @@ func Propose(
 
 	// The approval is recorded, so a missing status must not fail the command.
 	if status, err := operator.Client.Status(cmd.Context()); err == nil {
-		text = cmp.Or(operate.VotesMissing(was, status), text)
+		text = cmp.Or(operate.DescribeMissingVotes(was, status), text)
 	}
 	return cli.Showf(cmd, proposal.Receipt,
 		"Region %s approved version %d of the federation document. %s\nRun `bizra federation show` to track "+
@@ -80,7 +80,7 @@ func DevApprovalAdvice(cmd *cobra.Command, was, next *federation.Document, appro
 
 	lines := "To approve it as the operator of other regions, run:\n\n"
 	for _, region := range slices.Concat(was.ChangedRegions(next), was.RegionNames()) {
-		if slices.Contains(approved, region) || operate.ApprovalsMissing(was, next, approved) == "" {
+		if slices.Contains(approved, region) || operate.DescribeMissingApprovals(was, next, approved) == "" {
 			continue
 		}
 

@@ -51,7 +51,7 @@ func (opts *VoterOptions) ChangeVoters(cmd *cobra.Command, named operate.VoterCh
 		return err
 	}
 
-	change, err := operator.Resolve(named, status)
+	change, err := operator.ResolveVoterChange(named, status)
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (opts *VoterOptions) ChangeVoters(cmd *cobra.Command, named operate.VoterCh
 	}
 
 	cli.Note(cmd, "2/2 recorded as entry %d; waiting for the voters to change", cli.OrZero(r.Index))
-	if err := operator.Await(ctx, change); err != nil {
+	if err := operator.AwaitVoterChange(ctx, change); err != nil {
 		return fmt.Errorf(
 			"%s: the change was recorded but has not completed: %w. The region will complete it later; run `bizra "+
 				"status` to track progress",

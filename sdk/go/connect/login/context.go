@@ -237,8 +237,10 @@ func (c *Context) withLock(change func() error) error {
 	return change()
 }
 
-// BeganWith reports whether the context was created with the given [Request.Invitation].
-func (c *Context) BeganWith(invitation string) bool { return c.Origin == hashInvitation(invitation) }
+// WasCreatedWith reports whether the context was created with the given [Request.Invitation].
+func (c *Context) WasCreatedWith(invitation string) bool {
+	return c.Origin == hashInvitation(invitation)
+}
 
 func hashInvitation(invitation string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation)))

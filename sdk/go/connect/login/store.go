@@ -325,8 +325,8 @@ func (s Store) HasOperatorKey(name string) bool {
 	return err == nil
 }
 
-// WithOperatorKey returns the name of a context that has its own operator key, or "".
-func (s Store) WithOperatorKey() string {
+// FindWithOperatorKey returns the name of a context that has its own operator key, or "".
+func (s Store) FindWithOperatorKey() string {
 	keys, _ := fs.Glob(os.DirFS(string(s)), "[^.]*/"+fileOperatorKey) // the pattern is valid
 	if len(keys) == 0 {
 		return ""

@@ -58,7 +58,7 @@ func (d *Details) AddRecord(l *Log) error {
 		return err
 	}
 
-	waiting, err := record.New(l.Home).Unproven()
+	waiting, err := record.New(l.Home).UnsubmittedIDs()
 	d.Input = found.Input
 	d.home = l.Home
 	d.Record = found
@@ -141,7 +141,7 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 	}
 
 	d.Log = "checked: matches the signed proof in the ledger"
-	proof := record.LoggedIn(entry.Envelope.Payload.Data)
+	proof := record.ReadLogFacts(entry.Envelope.Payload.Data)
 	proof.Verdict = entry.Outcome.Verdict
 	if what := record.New(d.home).Compare(d.Record, proof); what != "" {
 		d.Log = "CHANGED: the signed proof in the ledger has a different " + what

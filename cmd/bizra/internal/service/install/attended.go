@@ -98,7 +98,7 @@ func (u *upRun) register(
 		}
 
 		// The response is stored, so that a hook knows it while the service is down.
-		u.home.Outbox().Attended(ctx, agent.ID)
+		u.home.Outbox().IsAttended(ctx, agent.ID)
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func (u *upRun) operatorKey() (pci.Signer, error) {
 	switch {
 	case u.approver != nil:
 		return u.approver, nil
-	case u.Terminal && u.home.Protected():
+	case u.Terminal && u.home.IsProtected():
 		return u.settingsKey(u.home)
 	default:
 		return nil, errors.New("run `bizra up --approver` in a terminal")

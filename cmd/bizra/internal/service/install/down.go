@@ -30,7 +30,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 		if err := logins.CheckAllRemovable(); err != nil {
 			return false, fmt.Errorf("--purge would delete your logins: %w", err)
 		}
-		if name := logins.WithOperatorKey(); name != "" {
+		if name := logins.FindWithOperatorKey(); name != "" {
 			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
 				"if the region no longer needs it, run `bizra login --remove %[1]s` first", name)
 		}
@@ -72,7 +72,7 @@ func (h Config) confirmDown(purge bool) (bool, error) {
 	}
 
 	isSetUp := servicedir.HasRegion(h.Dir) && !h.Dir.Has(homedir.Stopped)
-	if isSetUp || h.Dir.Process() != 0 {
+	if isSetUp || h.Dir.ServicePID() != 0 {
 		effects = append(effects,
 			"stops the service, including record submission, memory and the gateway",
 			"restores the commands of wrapped MCP servers")

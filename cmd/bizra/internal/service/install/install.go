@@ -107,7 +107,7 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 		if err == nil {
 			return nil
 		}
-		if h.Dir.Process() == 0 && time.Since(began) > serviceExitTimeout {
+		if h.Dir.ServicePID() == 0 && time.Since(began) > serviceExitTimeout {
 			return fmt.Errorf("the service stopped: run `%s` to see why", h.manager.Log())
 		}
 		if stopped := periodic.Sleep(ctx, servicePoll); stopped != nil {
@@ -125,7 +125,7 @@ const (
 
 // restartIfRunning makes the service read its settings again.
 func (h Config) restartIfRunning(ctx context.Context) error {
-	if h.Dir.Process() == 0 {
+	if h.Dir.ServicePID() == 0 {
 		return nil
 	}
 	in, err := h.open(ctx)

@@ -26,7 +26,7 @@ const UnprotectedWarning = "NOT protected: without a passphrase, any program run
 
 // SignSettings signs the changes of the settings that the user has made by hand, and returns their names.
 func SignSettings(ctx context.Context, cfg Config, home *homedir.Home) ([]string, error) {
-	if !home.Protected() {
+	if !home.IsProtected() {
 		return nil, errors.New("your settings are " + UnprotectedWarning)
 	}
 
@@ -35,7 +35,7 @@ func SignSettings(ctx context.Context, cfg Config, home *homedir.Home) ([]string
 		return nil, err
 	}
 
-	changes := home.ToSign(rules)
+	changes := home.ChangesToSign(rules)
 	if err := home.CheckDocuments(changedNames(changes)...); err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func SetReceiver(ctx context.Context, cfg Config, home *homedir.Home, to *otlp.R
 // settingsKey asks for the passphrase of the key that signs the settings. It returns nil if the user has never chosen
 // one.
 func (h Config) settingsKey(home *homedir.Home) (pci.Signer, error) {
-	if !home.Protected() {
+	if !home.IsProtected() {
 		return nil, nil //nolint:nilnil // there is nothing to sign with
 	}
 	if !h.Dir.Has(settings.FileApprover) {
@@ -139,7 +139,7 @@ func (h *installation) signTeam(key pci.Signer) error {
 	if err := h.home.Reload(); err != nil || key == nil {
 		return err
 	}
-	if !slices.Contains(changedNames(h.home.Unsigned(nil)), settings.SettingTeam) {
+	if !slices.Contains(changedNames(h.home.UnsignedChanges(nil)), settings.SettingTeam) {
 		return h.home.Sign(key, nil, settings.SettingName)
 	}
 
@@ -151,7 +151,7 @@ func (h *installation) signTeam(key pci.Signer) error {
 // AddBackend adds a backend to the user's models.yaml, and signs the file. It refuses a file with other changes, which
 // an agent may have made.
 func AddBackend(cfg Config, home *homedir.Home, name, tier, address string) error {
-	if slices.Contains(changedNames(home.Unsigned(nil)), settings.SettingModels) {
+	if slices.Contains(changedNames(home.UnsignedChanges(nil)), settings.SettingModels) {
 		return errors.New(settings.FileModels + " has unsigned changes: review and sign them with `bizra hook " +
 			"sign`, or revert them")
 	}

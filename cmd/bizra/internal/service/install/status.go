@@ -84,8 +84,8 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	status := &Status{
 		Home:       string(inst.Dir),
 		LogCommand: inst.manager.Log(),
-		PID:        inst.Dir.Process(),
-		DiskFull:   inst.Dir.DiskFull(),
+		PID:        inst.Dir.ServicePID(),
+		DiskFull:   inst.Dir.IsDiskFull(),
 		HookOnly:   !servicedir.HasRegion(inst.Dir),
 		Region:     homedir.LocalRegion,
 		Guarded:    []string{},

@@ -174,7 +174,7 @@ func (u *upRun) repairAndOpen(ctx context.Context) (err error) {
 // repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the
 // first run, or after `bizra down`.
 func (u *upRun) repair() error {
-	idle := (!servicedir.HasRegion(u.Dir) || u.Dir.Has(homedir.Stopped)) && u.Dir.Process() == 0
+	idle := (!servicedir.HasRegion(u.Dir) || u.Dir.Has(homedir.Stopped)) && u.Dir.ServicePID() == 0
 	if idle && !u.Dir.Has(settings.FileApprover) && (!u.Dir.Has(settings.FileConfig) || u.Approver) {
 		signatureErr := settings.ForgetSignature(string(u.Dir))
 		keyErr := durable.RemoveIfExists(u.Dir.Path(settings.FileApprover + ".pub"))
@@ -221,7 +221,7 @@ func (u *upRun) confirmChanges() (bool, error) {
 func (u *upRun) prepareRegion(ctx context.Context) error {
 	offered := !u.Yes && !u.hadRegion
 	if !u.Dir.Has(settings.FileApprover) && u.Terminal && (u.Approver || offered) {
-		if u.home.Protected() {
+		if u.home.IsProtected() {
 			return settings.ErrOtherApprover
 		}
 		if agreed, err := u.confirmNewLedger(); err != nil || !agreed {
@@ -296,7 +296,7 @@ func (u *upRun) signInitialSettings(key pci.Signer) error {
 	if err := u.home.Configure(u.configure); err != nil {
 		return err
 	}
-	changes := u.home.Unsigned(nil)
+	changes := u.home.UnsignedChanges(nil)
 	u.User.NoteChanges("signed", changes)
 	return u.home.Sign(key, rules, changedNames(changes)...)
 }
@@ -317,7 +317,7 @@ func (u *upRun) configureHooks() error {
 
 	was := u.home.Config
 	next := u.home.Config
-	unsigned := u.home.Unsigned(nil)
+	unsigned := u.home.UnsignedChanges(nil)
 	u.configure(&next)
 	if slices.Equal(was.Nodes, next.Nodes) && was.Mode == next.Mode && !was.Local && len(unsigned) == 0 {
 		return nil
@@ -505,7 +505,7 @@ func (u *upRun) buildResult(ctx context.Context) (r *UpResult, err error) {
 		Mode:      u.home.Config.Mode,
 		Approver:  u.Dir.Has(settings.FileApprover),
 		Advice:    []string{},
-		Protected: u.home.Protected(),
+		Protected: u.home.IsProtected(),
 		Changed:   u.changed,
 		Memory:    u.Memory,
 		Sends:     describeSentInputs(u.home),

@@ -146,8 +146,8 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 		ID:      wire.RequestName(kept.Call, request.Entry),
 		Dir:     format.Tilde(kept.Dir),
 		Summary: kept.Command(),
-		Input:   operate.Arguments(kept.Input),
-		Context: operate.Arguments(facts),
+		Input:   operate.ListArguments(kept.Input),
+		Context: operate.ListArguments(facts),
 		Origins: kept.Origins,
 		Local:   true,
 	}
@@ -162,7 +162,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	call.Bound = ""
 	if call.Disclosed {
 		var dir string
-		call.Bound, dir = kept.Bound()
+		call.Bound, dir = kept.BoundFields()
 		call.Dir = format.Tilde(cmp.Or(dir, kept.Dir))
 	}
 

@@ -29,7 +29,7 @@ func ReportExcerpt(
 		return nil, err
 	}
 
-	own, err := injection.ExcerptsOf(home).Reported(excerpt)
+	own, err := injection.ExcerptsOf(home).MarkReported(excerpt)
 	if err != nil {
 		return nil, fmt.Errorf("the region received the report, but saving it locally failed: %w", err)
 	}
