@@ -92,7 +92,7 @@ func decodeAttestation(kind uint8, payload []byte) (attestation.Command, error) 
 // other's checkpoints. If it records a new certificate of this region's ledger, it saves that fact for
 // [Machine.publishCertified], which runs after the commit.
 func (m *Machine) applyAttestation(cmd attestation.Command) (*attestation.Result, error) {
-	own := attestation.Own{Name: m.cfg.Region, NeedsKeys: m.needsKeys, SealAt: m.sealAt}
+	own := attestation.Own{Name: m.cfg.Region, NeedsKeys: m.needsKeys, CheckpointAt: m.checkpointAt}
 	res, err := attestation.Apply(m.exec(), own, cmd)
 	if err != nil {
 		return nil, err
@@ -110,9 +110,9 @@ func (m *Machine) applyAttestation(cmd attestation.Command) (*attestation.Result
 func (m *Machine) updateLocksForDocument(next *federation.Document) (err error) {
 	// After the change, the region reports its locks and its own latest checkpoint to the others. Only its voters do
 	// that, so a replica that replays the ledger needs no checkpoint.
-	var latest *entry.Seal
-	if !m.replaying && m.meta.SealCount > 0 {
-		if latest, err = m.sealAt(m.meta.SealCount - 1); err != nil {
+	var latest *entry.UnsignedCheckpoint
+	if !m.replaying && m.meta.CheckpointCount > 0 {
+		if latest, err = m.checkpointAt(m.meta.CheckpointCount - 1); err != nil {
 			return err
 		}
 	}

@@ -48,7 +48,7 @@ func TestAttestation_SurvivesStoreCheckpoint(t *testing.T) {
 	}
 
 	c.ApplyAttestation(fsm.EncodeVote("b", 1, o.Checkpoint(20), o.ConsistencyPath(10, 20)), attestation.RefusedEvidence)
-	if n, err := c.View().Attestation().CertifiedSealCount(); err != nil || n != 1 {
+	if n, err := c.View().Attestation().CertifiedCheckpointCount(); err != nil || n != 1 {
 		t.Fatalf("certified: %d, %v", n, err)
 	}
 }

@@ -139,7 +139,7 @@ func (g *applyGrowth) seal() {
 	if err != nil {
 		g.b.Fatal(err)
 	}
-	if s := results[0].Seal; s != nil {
+	if s := results[0].Checkpoint; s != nil {
 		g.command(g.fed.Certify(s))
 	}
 }

@@ -42,7 +42,7 @@ func TestReplay_ReportsStoreFaults(t *testing.T) {
 	giveGPULicense(r, "alice", "acme", 4)
 	r.SetClocks(r.Now+fsmrig.Hour, agent)
 	r.OpenAndAdvanceSession(agent, "s", "active")
-	seal := r.Apply(fsm.EncodeSeal()).Seal
+	unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
 	_, entries := r.NewMirror()
 
 	var faults storetest.Faults
@@ -65,12 +65,12 @@ func TestReplay_ReportsStoreFaults(t *testing.T) {
 	}
 	restartUntilDone(func(m *fsm.Machine) error {
 		state, err := m.StateRoot()
-		if err == nil && state != seal.State {
-			t.Errorf("the state is %x, want %x", state, seal.State)
+		if err == nil && state != unsigned.State {
+			t.Errorf("the state is %x, want %x", state, unsigned.State)
 		}
 		return err
 	})
-	restartUntilDone(func(m *fsm.Machine) error { return m.ApplySeal(seal) })
+	restartUntilDone(func(m *fsm.Machine) error { return m.ApplyCheckpoint(unsigned) })
 	check.NoError(t, faults.Retry(t, func() error {
 		_, err := fsm.Rederive(t.Context(), faults.Wrap(r.Store), store.NewMemory(), cfg, fsmrig.NoProgress)
 		return err

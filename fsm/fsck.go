@@ -19,13 +19,13 @@ const replayBatchBytesMax = 1 << 20
 
 // Rederived is the result of [Rederive].
 type Rederived struct {
-	From     int64 // first entry that was replayed; Entries if none was
-	Entries  int64
-	Sessions int64
-	Agents   int64
-	Seals    int64    // number of checkpoints that were compared
-	Root     [32]byte // of the ledger
-	State    [32]byte // commitment
+	From        int64 // first entry that was replayed; Entries if none was
+	Entries     int64
+	Sessions    int64
+	Agents      int64
+	Checkpoints int64    // number of checkpoints that were compared
+	Root        [32]byte // of the ledger
+	State       [32]byte // commitment
 }
 
 // Rederive replays all entries of the ledger in st into the empty store scratch. It compares every outcome, every
@@ -82,7 +82,7 @@ func (m *Machine) replayAndCompare(
 		return result, nil
 	}
 
-	if err := result.replayWithSeals(ctx, view, replayer, progress); err != nil {
+	if err := result.replayWithCheckpoints(ctx, view, replayer, progress); err != nil {
 		return result, err
 	}
 	want, err := replayer.StateRoot()
@@ -102,16 +102,16 @@ func (m *Machine) replayAndCompare(
 	return result, nil
 }
 
-// replayWithSeals replays the entries of disk that replayer lacks. It stops at each stored checkpoint to compare it
-// with the one that replayer computes, and counts it in r.Seals.
-func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *Machine, progress Progress) error {
-	first, err := disk.SealCovering(replayer.Size())
+// replayWithCheckpoints replays the entries of disk that replayer lacks. It stops at each stored checkpoint to compare
+// it with the one that replayer computes, and counts it in r.Checkpoints.
+func (r *Rederived) replayWithCheckpoints(ctx context.Context, disk *View, replayer *Machine, progress Progress) error {
+	first, err := disk.CheckpointCovering(replayer.Size())
 	if err != nil {
 		return err
 	}
 
-	for number := first; number < disk.meta.SealCount; number++ {
-		s, err := disk.NextSeal(number)
+	for number := first; number < disk.meta.CheckpointCount; number++ {
+		s, err := disk.NextCheckpoint(number)
 		if err != nil {
 			return err
 		}
@@ -126,10 +126,10 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 		if err := replayUpTo(ctx, disk.Ledger(), replayer, s.Size, r.Entries, progress); err != nil {
 			return err
 		}
-		if err := replayer.ApplySeal(s); err != nil {
+		if err := replayer.ApplyCheckpoint(s); err != nil {
 			return err
 		}
-		r.Seals++
+		r.Checkpoints++
 	}
 
 	return replayUpTo(ctx, disk.Ledger(), replayer, r.Entries, r.Entries, progress)
@@ -140,20 +140,20 @@ func (r *Rederived) replayWithSeals(ctx context.Context, disk *View, replayer *M
 func (m *Machine) compareWithReplayed(
 	ctx context.Context, v *View, replayedStore store.Reader, fromSnapshot bool,
 ) error {
-	firstSeal, err := v.FirstSeal()
+	firstCheckpoint, err := v.FirstCheckpoint()
 	if err != nil {
 		return err
 	}
 
 	// A store that still has checkpoint 0 was neither imported nor pruned.
-	if !fromSnapshot && firstSeal == 0 {
+	if !fromSnapshot && firstCheckpoint == 0 {
 		return compareStores(ctx, v.snap, replayedStore, m.txn, replayedStore)
 	}
 	return compareStores(ctx, v.snap, replayedStore, horizonFilter{m.txn, m}, horizonFilter{replayedStore, m})
 }
 
 // horizonFilter is a [store.Getter] that hides what lies before a machine's horizon, and which execution can therefore
-// no longer read. It also hides checkpoints, which [Rederived.replayWithSeals] has already compared.
+// no longer read. It also hides checkpoints, which [Rederived.replayWithCheckpoints] has already compared.
 type horizonFilter struct {
 	store.Getter
 	machine *Machine
@@ -167,7 +167,7 @@ func (f horizonFilter) Get(key []byte) ([]byte, error) {
 	value, err := f.Getter.Get(key)
 
 	switch key[0] {
-	case keySeal:
+	case keyCheckpoint:
 		return nil, ErrNotFound
 	case keySession, keyStep, keyEpoch:
 		if index, parseErr := kv.ParseIndex(value); parseErr == nil && index < horizon {
@@ -254,7 +254,7 @@ func compareStores(ctx context.Context, disk, replayedStore store.Reader, got, w
 
 	// Equal roots do not show that the stored nodes below them are equal, so the prefix tree is compared too.
 	tables := []byte{
-		kv.State, keySession, keyRecord, keyActivity, keyRow, keyStep, keySeal, keyEpoch,
+		kv.State, keySession, keyRecord, keyActivity, keyRow, keyStep, keyCheckpoint, keyEpoch,
 		prefixtree.KeyPrefix,
 	}
 	for _, prefix := range append(tables, documents.Tables()...) {

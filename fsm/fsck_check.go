@@ -75,7 +75,7 @@ func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress)
 	}{
 		{"state commitment", m.checkCommitment},
 		{"sessions", m.checkSessions},
-		{"seals", m.checkSeals},
+		{"seals", m.checkCheckpoints},
 		{"attestation records", m.checkAttestation},
 		{"documents", m.checkDocuments},
 		{"market", m.checkMarket},
@@ -253,29 +253,29 @@ func checkStepIndex(ctx context.Context, v *View, er entryReader, remaining int6
 }
 
 func (m *Machine) checkAttestation(ctx context.Context, v *View) error {
-	return v.Attestation().Check(ctx, m.doc, v.SealAt)
+	return v.Attestation().Check(ctx, m.doc, v.CheckpointAt)
 }
 
 func (*Machine) checkDocuments(ctx context.Context, v *View) error {
 	return v.Documents().Check(ctx, v.head.DocumentDigest)
 }
 
-// checkSeals verifies that the first retained checkpoint can be read, and that the root in the latest one matches the
-// ledger.
-func (m *Machine) checkSeals(_ context.Context, v *View) error {
-	if v.meta.SealCount == 0 {
+// checkCheckpoints verifies that the first retained checkpoint can be read, and that the root in the latest one matches
+// the ledger.
+func (m *Machine) checkCheckpoints(_ context.Context, v *View) error {
+	if v.meta.CheckpointCount == 0 {
 		return nil
 	}
 
-	first, err := v.FirstSeal()
+	first, err := v.FirstCheckpoint()
 	if err != nil {
 		return err
 	}
-	if _, err := v.NextSeal(first); err != nil {
+	if _, err := v.NextCheckpoint(first); err != nil {
 		return err
 	}
 
-	s, err := v.SealAt(v.meta.SealCount - 1)
+	s, err := v.CheckpointAt(v.meta.CheckpointCount - 1)
 	if err != nil {
 		return err
 	}

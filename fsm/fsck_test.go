@@ -182,9 +182,9 @@ func recordsOfEveryKind(tb testing.TB) (fed *fsmtest.Federation, records []store
 
 	accept(agent.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head))
 	submit(agent.Sign("session.open", fsmrig.OpenData("low"), "", func(d *pci.Draft) { d.IhsanScore = 0.5 }))
-	seal := apply(fsm.EncodeSeal()).Seal
+	unsigned := apply(fsm.EncodeSeal()).Checkpoint
 	sign := func(c checkpoint.Checkpoint, region string) []byte {
-		c.Origin = checkpoint.Origin(fed.Document.Name, region)
+		c.OriginLine = checkpoint.OriginLine(fed.Document.Name, region)
 		b, err := checkpoint.Sign(&c, fed.LogKeys[region])
 		if err != nil {
 			tb.Fatal(err)
@@ -198,9 +198,9 @@ func recordsOfEveryKind(tb testing.TB) (fed *fsmtest.Federation, records []store
 		}
 	}
 
-	own, other := *seal.Checkpoint(), *seal.Checkpoint()
+	own, other := *unsigned.Checkpoint(), *unsigned.Checkpoint()
 	other.Root[0]++
-	attest(fsm.EncodeCertify(seal.Number, sign(own, "a")))
+	attest(fsm.EncodeCertify(unsigned.Number, sign(own, "a")))
 	attest(fsm.EncodeVote("b", 1, sign(own, "b"), nil))
 	two, err := checkpoint.Contradiction(sign(own, "c"), sign(other, "c")).Marshal()
 	if err != nil {
@@ -301,8 +301,8 @@ func readAll(m *fsm.Machine) {
 	}
 
 	for i := range int64(10) {
-		_, _ = v.SealAt(i)
-		_, _ = v.SealFrom(i)
+		_, _ = v.CheckpointAt(i)
+		_, _ = v.CheckpointFrom(i)
 		if e, err := v.Entry(i); err == nil && e.Envelope != nil {
 			_, _ = v.Receipt(e.Envelope.Digest())
 		}

@@ -169,18 +169,18 @@ func (run *agingRun) changeNonceWindow() {
 
 // sealAndPrune compares the checkpoints of all four replicas.
 func (run *agingRun) sealAndPrune() {
-	seal := run.applyToAll(fsm.EncodeSeal()).Seal
-	if seal == nil {
+	unsigned := run.applyToAll(fsm.EncodeSeal()).Checkpoint
+	if unsigned == nil {
 		return
 	}
 
-	entries, err := ledger.View{Reader: run.Store}.Entries(run.follower.Size(), seal.Size, 1<<30)
-	run.must(err, run.follower.Machine.ApplyEntries(entries), run.follower.Machine.ApplySeal(seal))
+	entries, err := ledger.View{Reader: run.Store}.Entries(run.follower.Size(), unsigned.Size, 1<<30)
+	run.must(err, run.follower.Machine.ApplyEntries(entries), run.follower.Machine.ApplyCheckpoint(unsigned))
 
-	certificate := run.Fed.Certify(seal)
+	certificate := run.Fed.Certify(unsigned)
 	run.applyToAll(certificate)
 	run.follower.Apply(certificate)
-	run.must(run.pruned.Machine.Prune(run.T.Context(), seal.Size), run.follower.Machine.Prune(run.T.Context(), seal.Size))
+	run.must(run.pruned.Machine.Prune(run.T.Context(), unsigned.Size), run.follower.Machine.Prune(run.T.Context(), unsigned.Size))
 }
 
 // joinByStateSync replaces the joined replica, and checks that it proves the sessions of the full one.

@@ -6,19 +6,19 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 // [kv.State] is S. In these comments, ‖ is concatenation, and the value follows the colon. "index" is that of a ledger
 // entry, and numbers have 8 bytes, big-endian.
 const (
-	keyDirty     = 'P' // ‖ state key that changed since the prefix tree was updated: empty
-	keySession   = 'N' // ‖ session ID: index of the latest entry that changed the session
-	keyRecord    = 'U' // ‖ index: record of the session that the entry changed, or empty
-	keyActivity  = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
-	keyRow       = 'R' // ‖ index: row of the entry
-	keyStep      = 'G' // ‖ session ID ‖ 0 ‖ n: index of the entry that created node 64·n of the session
-	keySeal      = 'Z' // ‖ number: checkpoint
-	keyWithheld  = 'W' // ‖ number: withheld checkpoint; not a function of the ledger
-	keyEpoch     = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
-	keyImport    = 'I' // progress of a snapshot import, and its temporary records
-	keyVerified  = 'J' // the [Verifications] of an imported mirror
-	keyMeta      = 'M' // applied Raft index, and counters; not a function of the ledger
-	keyFirstSeal = 'Y' // number of the first checkpoint that this replica has, unless it is 0
+	keyDirty           = 'P' // ‖ state key that changed since the prefix tree was updated: empty
+	keySession         = 'N' // ‖ session ID: index of the latest entry that changed the session
+	keyRecord          = 'U' // ‖ index: record of the session that the entry changed, or empty
+	keyActivity        = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
+	keyRow             = 'R' // ‖ index: row of the entry
+	keyStep            = 'G' // ‖ session ID ‖ 0 ‖ n: index of the entry that created node 64·n of the session
+	keyCheckpoint      = 'Z' // ‖ number: checkpoint
+	keyWithheld        = 'W' // ‖ number: withheld checkpoint; not a function of the ledger
+	keyEpoch           = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
+	keyImport          = 'I' // progress of a snapshot import, and its temporary records
+	keyVerified        = 'J' // the [Verifications] of an imported mirror
+	keyMeta            = 'M' // applied Raft index, and counters; not a function of the ledger
+	keyFirstCheckpoint = 'Y' // number of the first checkpoint that this replica has, unless it is 0
 )
 
 // Prefixes of the machine's records in [kv.State], which the prefix tree covers. Sessions are not among them.

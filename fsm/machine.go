@@ -58,9 +58,9 @@ type Config struct {
 	Yield func() error
 }
 
-// Machine is the state machine of one region. Only one goroutine at a time may call Apply, ApplyEntries and ApplySeal.
-// That goroutine owns all fields except sealedStates, pruning and published. Other goroutines read through
-// [Machine.View].
+// Machine is the state machine of one region. Only one goroutine at a time may call Apply, ApplyEntries and
+// ApplyCheckpoint. That goroutine owns all fields except sealedStates, pruning and published. Other goroutines read
+// through [Machine.View].
 type Machine struct {
 	// These live as long as the machine.
 	cfg          Config
@@ -350,16 +350,16 @@ func (m *Machine) AccessVersion() int64 { return m.head.Access.Version }
 
 // Result is the result of one command.
 type Result struct {
-	Skipped       bool                // the command had been applied before
-	Size          int64               // of the ledger after the command, in entries
-	Document      int64               // version of the federation document that is active after the command
-	Receipts      []Receipt           // one for each proof, in order
-	Seal          *entry.Seal         // created by this command; nil if the ledger has not grown since the last one
-	Withheld      *entry.Seal         // created instead of Seal, see [View.WithheldAt]
-	Sealed        int64               // of a seal command: size of the latest checkpoint; below Size if withheld
-	VotersChanged bool                // an operator changed the voters
-	Transfer      *[32]byte           // node key of the voter to which an operator transfers leadership
-	Attested      *attestation.Result // result of an attestation command
+	Skipped       bool                      // the command had been applied before
+	Size          int64                     // of the ledger after the command, in entries
+	Document      int64                     // version of the federation document that is active after the command
+	Receipts      []Receipt                 // one for each proof, in order
+	Checkpoint    *entry.UnsignedCheckpoint // created by this seal; nil if the ledger has not grown
+	Withheld      *entry.UnsignedCheckpoint // created instead of Seal, see [View.WithheldAt]
+	Sealed        int64                     // of a seal command: size of the latest checkpoint; below Size if withheld
+	VotersChanged bool                      // an operator changed the voters
+	Transfer      *[32]byte                 // node key of the voter to which an operator transfers leadership
+	Attested      *attestation.Result       // result of an attestation command
 }
 
 // Apply applies Raft commands in order and skips those that it applied before. Each command is committed atomically,
@@ -397,7 +397,7 @@ func (m *Machine) applyCommand(c *Command, res *Result) error {
 	m.meta.Term = c.Term
 
 	var err error
-	if res.Seal != nil || res.Withheld != nil {
+	if res.Checkpoint != nil || res.Withheld != nil {
 		// Computing a checkpoint, even one that is withheld from signing, has brought the state hash up to date. No
 		// dirty keys are left to mark.
 		err = m.writeToStore(nil)
@@ -407,8 +407,8 @@ func (m *Machine) applyCommand(c *Command, res *Result) error {
 	if err := errors.Join(err, m.publishCertified()); err != nil {
 		return err
 	}
-	if res.Seal != nil {
-		return m.retainSealedState(res.Seal)
+	if res.Checkpoint != nil {
+		return m.retainSealedState(res.Checkpoint)
 	}
 	return nil
 }
@@ -449,7 +449,7 @@ func (m *Machine) dispatchCommand(c *Command, res *Result) error {
 	case kindDocument:
 		return m.applyDocumentStep(cmd.Payload)
 	case kindSeal:
-		return m.createSeal(res)
+		return m.applySeal(res)
 	case kindVote, kindCertify, kindEvidence, kindLocks, kindAdvance:
 		decoded, err := decodeAttestation(cmd.Kind, cmd.Payload)
 		if err != nil {

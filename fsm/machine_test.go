@@ -281,13 +281,13 @@ func TestCommitment_IsIndependentOfCommandGrouping(t *testing.T) {
 		}
 
 		for _, commands := range [][][]byte{{command(), fsm.EncodeSeal()}, {command(), fsm.EncodeSeal(), command()}} {
-			in := batched.ApplyBatch(commands...)[1].Seal
+			in := batched.ApplyBatch(commands...)[1].Checkpoint
 			if waits := batched.CountRecords([]byte("P")); len(commands) == 2 && waits > 0 {
 				t.Errorf("%d records that a seal covers wait to be covered", waits)
 			}
 
 			apart.Apply(commands[0])
-			alone := apart.Apply(commands[1]).Seal
+			alone := apart.Apply(commands[1]).Checkpoint
 			if len(commands) > 2 {
 				apart.Apply(commands[2])
 			}

@@ -56,7 +56,7 @@ func (m *Machine) Prune(ctx context.Context, first int64) error {
 		return false, nil
 	}
 	for _, step := range []pruneStep{
-		pruneSeals(first), pruneIndex(keySession, first), pruneIndex(keyStep, first), pruneIndex(keyEpoch, first),
+		pruneCheckpoints(first), pruneIndex(keySession, first), pruneIndex(keyStep, first), pruneIndex(keyEpoch, first),
 		finish,
 	} {
 		if err := m.runInBatches(ctx, step); err != nil {
@@ -128,21 +128,21 @@ func truncateRows(txn *kv.Tx, first int64) {
 	txn.Cut(kv.Numbered(keyRecord, first))
 }
 
-// pruneSeals returns a step that deletes, one batch per call, the checkpoints that end before the entry first, and
-// their certificates.
-func pruneSeals(first int64) pruneStep {
+// pruneCheckpoints returns a step that deletes, one batch per call, the checkpoints that end before the entry first,
+// and their certificates.
+func pruneCheckpoints(first int64) pruneStep {
 	return func(v *View, txn *kv.Tx) (bool, error) {
-		from, err1 := v.FirstSeal()
-		covering, err2 := v.SealCovering(first + 1)
+		from, err1 := v.FirstCheckpoint()
+		covering, err2 := v.CheckpointCovering(first + 1)
 
-		// The last of these checkpoints stays. It shows a search by size ([View.SealFrom]) that no later checkpoint was
-		// pruned.
+		// The last of these checkpoints stays. It shows a search by size ([View.CheckpointFrom]) that no later
+		// checkpoint was pruned.
 		firstRetained := covering - 1
 		if err := errors.Join(err1, err2); err != nil || from >= firstRetained {
 			return false, err
 		}
 
-		numbers, err := listSealNumbers(v.snap, from, pruneBatchSize+1)
+		numbers, err := listCheckpointNumbers(v.snap, from, pruneBatchSize+1)
 		if err != nil {
 			return false, err
 		}
@@ -155,11 +155,11 @@ func pruneSeals(first int64) pruneStep {
 			if number >= firstRetained || i == pruneBatchSize {
 				break
 			}
-			txn.Delete(sealKey(number))
+			txn.Delete(checkpointKey(number))
 			attestation.PruneCertificate(txn, number)
 		}
 
-		saveFirstSealNumber(txn, to)
+		saveFirstCheckpointNumber(txn, to)
 		return from < to && to < firstRetained, nil
 	}
 }
@@ -187,14 +187,14 @@ func pruneIndex(prefix byte, first int64) pruneStep {
 	}
 }
 
-// FirstSeal returns the number of the first checkpoint that this replica has. It is 0 unless the replica was pruned or
-// started from a snapshot.
-func (v *View) FirstSeal() (int64, error) { return loadFirstSealNumber(v.snap) }
+// FirstCheckpoint returns the number of the first checkpoint that this replica has. It is 0 unless the replica was
+// pruned or started from a snapshot.
+func (v *View) FirstCheckpoint() (int64, error) { return loadFirstCheckpointNumber(v.snap) }
 
-// loadFirstSealNumber returns the number of the oldest checkpoint in the store. Only pruning and snapshot imports
+// loadFirstCheckpointNumber returns the number of the oldest checkpoint in the store. Only pruning and snapshot imports
 // record that number, and otherwise it is 0.
-func loadFirstSealNumber(g store.Getter) (int64, error) {
-	record, err := g.Get([]byte{keyFirstSeal})
+func loadFirstCheckpointNumber(g store.Getter) (int64, error) {
+	record, err := g.Get([]byte{keyFirstCheckpoint})
 	if errors.Is(err, ErrNotFound) {
 		return 0, nil
 	}
@@ -204,8 +204,8 @@ func loadFirstSealNumber(g store.Getter) (int64, error) {
 	return kv.ParseIndex(record)
 }
 
-func saveFirstSealNumber(txn *kv.Tx, number int64) {
-	record := kv.Numbered(keyFirstSeal, number)
+func saveFirstCheckpointNumber(txn *kv.Tx, number int64) {
+	record := kv.Numbered(keyFirstCheckpoint, number)
 	txn.Set(record[:1], record[1:])
 }
 
@@ -216,7 +216,7 @@ func translatePrunedError(g store.Getter, number int64, readErr error) error {
 		return readErr
 	}
 
-	first, err := loadFirstSealNumber(g)
+	first, err := loadFirstCheckpointNumber(g)
 	if err != nil {
 		return err
 	}

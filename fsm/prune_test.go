@@ -27,7 +27,7 @@ const expiredSessions = 3*ledger.TileWidth + 10
 
 // newExpiredRegion returns a region in which all but the last few entries are before the horizon, and its first
 // checkpoint. The first 600 entries have a checkpoint each.
-func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
+func newExpiredRegion(t *testing.T) (*testregion.Region, *entry.UnsignedCheckpoint) {
 	t.Helper()
 	r := testregion.NewShortHistory(t, "a")
 	oldest := r.CertifyNextDay(1)
@@ -125,7 +125,7 @@ func TestPrune_ResumesAfterEachCommit(t *testing.T) {
 	}
 }
 
-func TestPrune_PrunedSealIsNotMistakenForAnother(t *testing.T) {
+func TestPrune_PrunedCheckpointIsNotMistakenForAnother(t *testing.T) {
 	r, oldest := newExpiredRegion(t)
 	before := r.View()
 	certifyAgain := func() []*attestation.Result {
@@ -140,14 +140,14 @@ func TestPrune_PrunedSealIsNotMistakenForAnother(t *testing.T) {
 
 	v := r.View()
 	for size := range r.Machine.Size() + 2 {
-		want, _ := before.SealFrom(size)
-		got, err := v.SealFrom(size)
+		want, _ := before.CheckpointFrom(size)
+		got, err := v.CheckpointFrom(size)
 		if gone := size < 600; gone != errors.Is(err, merkle.ErrPruned) || !gone && got != want {
 			t.Fatalf("the seal from %d entries is %d, %v; it was %d", size, got, err, want)
 		}
 	}
 
-	_, sealErr := v.SealAt(oldest.Number)
+	_, sealErr := v.CheckpointAt(oldest.Number)
 	_, certificateErr := v.Certificate(oldest.Number)
 	_, entryErr := v.Entry(1)
 	for _, err := range []error{sealErr, certificateErr, entryErr} {

@@ -64,15 +64,15 @@ func TestReceipt_Finality(t *testing.T) {
 		return fmt.Sprint(rec.Finality(size))
 	}
 
-	seal := r.Apply(fsm.EncodeSeal()).Seal
+	unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
 	if got := finality(rec) + " " + finality(refused); got != "committed refused" {
 		t.Errorf("before a certificate: %s", got)
 	}
 
-	r.Apply(r.Fed.Certify(seal))
+	r.Apply(r.Fed.Certify(unsigned))
 	after := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("u"), ""))
 	if got := finality(rec) + " " + finality(after) + " " + finality(refused); got != "attested committed refused" {
-		t.Errorf("after a certificate of %d entries: %s", seal.Size, got)
+		t.Errorf("after a certificate of %d entries: %s", unsigned.Size, got)
 	}
 
 	for size, want := range map[int64]string{

@@ -54,7 +54,7 @@ func workedExample(t *testing.T) []example {
 	a := r.RegisterAgent("alice")
 	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s1"), ""))
 	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))
-	seal := r.Apply(fsm.EncodeSeal()).Seal
+	unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
 	v := r.View()
 	entries, err := v.Ledger().Entries(0, 4, 1<<20)
 	if err != nil || len(entries) != 4 {
@@ -85,7 +85,7 @@ func workedExample(t *testing.T) []example {
 			"The session's head after entry 2, which is the digest of that proof, and after entry 3 (a transition to active):",
 			nodes,
 		},
-		{"The body of the seal over these four entries:", string(seal.Body())},
+		{"The body of the seal over these four entries:", string(unsigned.Body())},
 	}
 }
 

@@ -27,19 +27,20 @@ func (r SnapshotRecord) PermanentEntry() (text []byte, ok bool) {
 }
 
 // WithCertifiedView calls read with the latest checkpoint that a quorum of regions has certified, and a view of the
-// state at that checkpoint. read must not close that view. It returns [ErrNoSeal] if the machine no longer has that
-// state, or if v does not know that certificate.
-func (v *View) WithCertifiedView(read func(sealed *View, seal *entry.Seal) error) error {
-	certified, err := v.Attestation().CertifiedSealCount()
+// state at that checkpoint. read must not close that view. It returns [ErrNoCheckpoint] if the machine no longer has
+// that state, or if v does not know that certificate.
+func (v *View) WithCertifiedView(read func(sealed *View, unsigned *entry.UnsignedCheckpoint) error) error {
+	certified, err := v.Attestation().CertifiedCheckpointCount()
 	if err != nil {
 		return err
 	}
 
-	sealed, done, err := v.sealedStates.acquire(func(s *entry.Seal) bool { return s.Number == certified-1 })
+	isCertified := func(s *entry.UnsignedCheckpoint) bool { return s.Number == certified-1 }
+	sealed, done, err := v.sealedStates.acquire(isCertified)
 	if err != nil {
 		return err
 	}
-	return errors.Join(read(sealed.view, sealed.seal), done())
+	return errors.Join(read(sealed.view, sealed.unsigned), done())
 }
 
 // Export visits the records of a snapshot of the view, in the order that [BeginImport] needs: the state, the sessions

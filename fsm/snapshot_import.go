@@ -55,7 +55,7 @@ func tempRecordKey(index int64) []byte {
 // importPosition is the progress of an import. It is saved with every commit, so that a crash loses little work.
 type importPosition struct {
 	_             struct{} `cbor:",toarray"`
-	Seal          entry.Seal
+	Unsigned      entry.UnsignedCheckpoint
 	Certificate   []byte
 	Verified      bool  // all records of the snapshot are stored, and match the certified state
 	FirstEntry    int64 // first entry to import; before it, only hashes are imported
@@ -83,16 +83,16 @@ func newImport(st store.Store) *Import {
 // which is local to each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
 func BeginImport(
 	ctx context.Context, st store.Store, cfg Config,
-	certificate []byte, sealNumber int64, records iter.Seq2[SnapshotRecord, error],
+	certificate []byte, checkpointNumber int64, records iter.Seq2[SnapshotRecord, error],
 ) (*Import, error) {
 	point, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
-	if point.Region() != cfg.Region || sealNumber < 0 || sealNumber >= point.Size {
+	if point.Region() != cfg.Region || checkpointNumber < 0 || checkpointNumber >= point.Size {
 		return nil, fmt.Errorf("%w: it is at checkpoint %d (%d entries) of region %q, "+
 			"but this ledger belongs to region %q",
-			ErrSnapshot, sealNumber, point.Size, point.Region(), cfg.Region)
+			ErrSnapshot, checkpointNumber, point.Size, point.Region(), cfg.Region)
 	}
 
 	failIfAny := func(_, _ []byte) error { return errors.New("import snapshot: the store is not empty") }
@@ -105,11 +105,11 @@ func BeginImport(
 	// The certificate does not cover the checkpoint's number, so a peer can lie about it. A false 0 would make this
 	// replica believe that it has all earlier checkpoints.
 	if point.Size > 1 {
-		sealNumber = max(sealNumber, 1)
+		checkpointNumber = max(checkpointNumber, 1)
 	}
 	imp.position.Certificate = certificate
-	imp.position.Seal = entry.Seal{
-		Number: sealNumber, Origin: point.Origin, Size: point.Size, Root: point.Root, State: point.State,
+	imp.position.Unsigned = entry.UnsignedCheckpoint{
+		Number: checkpointNumber, OriginLine: point.OriginLine, Size: point.Size, Root: point.Root, State: point.State,
 		TimeMillis: point.TimeMillis, Document: point.Document, DocumentDigest: point.DocumentDigest,
 	}
 
@@ -152,12 +152,12 @@ func checkImportFinished(g store.Getter) error {
 }
 
 // Checkpoint returns the certified checkpoint that the store will match when the import is finished.
-func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.position.Seal.Checkpoint() }
+func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.position.Unsigned.Checkpoint() }
 
 // Progress returns how many entries the import has received, and how many it needs in all.
 func (imp *Import) Progress() (done, total int64) {
 	// Before its first entry, the import receives only leaf hashes, which do not count.
-	return max(imp.position.NextLeaf-imp.position.FirstEntry, 0), imp.position.Seal.Size - imp.position.FirstEntry
+	return max(imp.position.NextLeaf-imp.position.FirstEntry, 0), imp.position.Unsigned.Size - imp.position.FirstEntry
 }
 
 // commit atomically commits imp.txn together with next, the position at which the import would resume.
@@ -261,8 +261,8 @@ func (l *stateLoader) indexDocumentEntry(record SnapshotRecord) error {
 
 	// Reject a copy under a wrong or future index. A later entry would overwrite such a forged record, and so hide it
 	// from later verifications, but would not undo what is derived from it here.
-	if !bytes.Equal(record.Key, permanentEntryKey(entry.Index)) || entry.Index >= l.position.Seal.Size {
-		return fmt.Errorf("it has entry %d of %d", entry.Index, l.position.Seal.Size)
+	if !bytes.Equal(record.Key, permanentEntryKey(entry.Index)) || entry.Index >= l.position.Unsigned.Size {
+		return fmt.Errorf("it has entry %d of %d", entry.Index, l.position.Unsigned.Size)
 	}
 
 	documents.ImportEntry(l.txn, entry, l.missingDocs)
@@ -278,14 +278,14 @@ func (l *stateLoader) initActivityMap() error {
 
 	// The snapshot's records are not verified yet, so its horizon must not cause an unbounded allocation.
 	horizon := l.head.History.Horizon
-	if horizon < 0 || horizon >= l.position.Seal.Size || l.position.Seal.Size-horizon > importEntriesMax {
-		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.position.Seal.Size)
+	if horizon < 0 || horizon >= l.position.Unsigned.Size || l.position.Unsigned.Size-horizon > importEntriesMax {
+		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.position.Unsigned.Size)
 	}
 
 	l.activity = &activityMap{firstChunk: int(horizon / entry.ChunkEntries)}
 
 	// Clearing the last bit grows the map to its full length, on which its root depends.
-	l.activity.set(l.position.Seal.Size-1, false)
+	l.activity.set(l.position.Unsigned.Size-1, false)
 	return nil
 }
 
@@ -299,7 +299,7 @@ func (l *stateLoader) addSession(r SnapshotRecord) error {
 
 	// The key has the index of that entry. Before the horizon, the session would have expired.
 	index, err := kv.ParseIndex(r.Key[1:])
-	if err != nil || index < l.head.History.Horizon || index >= l.position.Seal.Size || l.activity.isActive(index) {
+	if err != nil || index < l.head.History.Horizon || index >= l.position.Unsigned.Size || l.activity.isActive(index) {
 		return errors.New("it is not the only record of an entry after the horizon")
 	}
 
@@ -319,7 +319,7 @@ func (l *stateLoader) verify(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if entry.StateHash(l.activity.root(), treeRoot) != l.position.Seal.State {
+	if entry.StateHash(l.activity.root(), treeRoot) != l.position.Unsigned.State {
 		return fmt.Errorf("%w: its records do not reproduce the certified state", ErrSnapshot)
 	}
 	if len(l.missingDocs) > 0 {
@@ -350,8 +350,8 @@ func (l *stateLoader) verify(cfg Config) error {
 // Next returns the part of the ledger that the import needs next, or false if it is complete.
 func (imp *Import) Next() (want BatchRequest, more bool) {
 	pos := &imp.position
-	next := BatchRequest{From: pos.NextLeaf, First: pos.FirstEntry, Size: pos.Seal.Size, Edge: !pos.LedgerStarted}
-	return next, pos.NextLeaf < pos.Seal.Size
+	next := BatchRequest{From: pos.NextLeaf, First: pos.FirstEntry, Size: pos.Unsigned.Size, Edge: !pos.LedgerStarted}
+	return next, pos.NextLeaf < pos.Unsigned.Size
 }
 
 // Add verifies an untrusted batch of ledger entries or leaf hashes against the root in the snapshot's checkpoint, and
@@ -423,7 +423,8 @@ func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	if err != nil {
 		return err
 	}
-	return merkle.CheckConsistency(batch.Proof, imp.position.Seal.Size, imp.position.Seal.Root, log.Size(), root)
+	target := &imp.position.Unsigned
+	return merkle.CheckConsistency(batch.Proof, target.Size, target.Root, log.Size(), root)
 }
 
 // openLog returns the ledger to which a batch is appended. For the first batch, it initializes the ledger in the

@@ -113,18 +113,19 @@ func (imp *Import) Finish(ctx context.Context, progress Progress) error {
 		return fmt.Errorf("finish import: entries %d to %d are missing", want.From, want.Size)
 	}
 
-	for imp.position.NextRow < imp.position.Seal.Size {
+	for imp.position.NextRow < imp.position.Unsigned.Size {
 		if err := errors.Join(imp.deriveNextBatch(), ctx.Err()); err != nil {
 			return err
 		}
-		progress("index", imp.position.NextRow-imp.position.FirstEntry, imp.position.Seal.Size-imp.position.FirstEntry)
+		first := imp.position.FirstEntry
+		progress("index", imp.position.NextRow-first, imp.position.Unsigned.Size-first)
 	}
 
 	if !imp.position.Finished {
 		if err := imp.deleteTempRecords(ctx); err != nil {
 			return err
 		}
-		if err := imp.commitSeal(); err != nil {
+		if err := imp.commitCheckpoint(); err != nil {
 			return err
 		}
 	}
@@ -239,17 +240,17 @@ func (imp *Import) deleteTempRecords(ctx context.Context) error {
 	})
 }
 
-// commitSeal stores the snapshot's checkpoint as the store's only one, along with its certificate. That finishes the
-// import.
-func (imp *Import) commitSeal() error {
+// commitCheckpoint stores the snapshot's checkpoint as the store's only one, along with its certificate. That finishes
+// the import.
+func (imp *Import) commitCheckpoint() error {
 	next := imp.position
 	next.Finished = true
 
-	number := next.Seal.Number
-	saveFirstSealNumber(imp.txn, number)
+	number := next.Unsigned.Number
+	saveFirstCheckpointNumber(imp.txn, number)
 	if err := errors.Join(
-		kv.Save(imp.txn, sealKey(number), &next.Seal),
-		kv.Save(imp.txn, []byte{keyMeta}, &replicaMeta{SealCount: number + 1}),
+		kv.Save(imp.txn, checkpointKey(number), &next.Unsigned),
+		kv.Save(imp.txn, []byte{keyMeta}, &replicaMeta{CheckpointCount: number + 1}),
 		attestation.PutCertificate(imp.txn, number, next.Certificate),
 	); err != nil {
 		return err

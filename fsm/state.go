@@ -45,11 +45,11 @@ func (h *headRecord) nextTime(clock int64) module.Time { return h.latestTime().N
 // replicaMeta holds what a replica stores outside the state commitment: its applied Raft index and its checkpoint
 // counters.
 type replicaMeta struct {
-	_             struct{} `cbor:",toarray"`
-	Index         uint64
-	Term          uint64
-	SealCount     int64 // number of checkpoints
-	WithheldCount int64 // number of withheld checkpoints
+	_               struct{} `cbor:",toarray"`
+	Index           uint64
+	Term            uint64
+	CheckpointCount int64 // number of checkpoints
+	WithheldCount   int64 // number of withheld checkpoints
 }
 
 // Errors of the machine.

@@ -333,15 +333,19 @@ func (v *View) Entry(index int64) (*entry.Entry, error) {
 	return entry.Parse(b)
 }
 
-// Seals returns the number of checkpoints.
-func (v *View) Seals() int64 { return v.meta.SealCount }
+// CheckpointCount returns the number of checkpoints.
+func (v *View) CheckpointCount() int64 { return v.meta.CheckpointCount }
 
-// SealAt returns the checkpoint with a number, [ErrNotFound] or [merkle.ErrPruned]. A voter discards some checkpoints
-// before its latest [RecentSealsKept], so use [View.NextSeal] to iterate.
-func (v *View) SealAt(number int64) (*entry.Seal, error) { return loadSeal(v.snap, number) }
+// CheckpointAt returns the checkpoint with a number, [ErrNotFound] or [merkle.ErrPruned]. A voter discards some
+// checkpoints before its latest [RecentCheckpointsKept], so use [View.NextCheckpoint] to iterate.
+func (v *View) CheckpointAt(number int64) (*entry.UnsignedCheckpoint, error) {
+	return loadCheckpoint(v.snap, number)
+}
 
-// NextSeal returns the first stored checkpoint whose number is at least number, or [ErrNotFound].
-func (v *View) NextSeal(number int64) (*entry.Seal, error) { return loadNextSeal(v.snap, number) }
+// NextCheckpoint returns the first stored checkpoint whose number is at least number, or [ErrNotFound].
+func (v *View) NextCheckpoint(number int64) (*entry.UnsignedCheckpoint, error) {
+	return loadNextCheckpoint(v.snap, number)
+}
 
 // Withheld returns the number of checkpoints that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.WithheldCount }
@@ -349,41 +353,41 @@ func (v *View) Withheld() int64 { return v.meta.WithheldCount }
 // WithheldAt returns the withheld checkpoint with a number. A checkpoint is withheld from signing if too many others
 // are awaiting certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only
 // the latest [WithheldKept] are kept; for others, the error is [ErrNotFound].
-func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
-	return loadSealByKey(v.snap, withheldKey(number))
+func (v *View) WithheldAt(number int64) (*entry.UnsignedCheckpoint, error) {
+	return loadCheckpointByKey(v.snap, withheldKey(number))
 }
 
-// SealFrom returns the number of the first checkpoint that covers at least size entries, or else the number of
+// CheckpointFrom returns the number of the first checkpoint that covers at least size entries, or else the number of
 // checkpoints. It returns [merkle.ErrPruned] if that may be a checkpoint which this replica does not have.
-func (v *View) SealFrom(size int64) (int64, error) {
-	return findSealNumber(v.snap, v.meta.SealCount, size)
+func (v *View) CheckpointFrom(size int64) (int64, error) {
+	return findCheckpointNumber(v.snap, v.meta.CheckpointCount, size)
 }
 
-// SealCovering returns the number of the first stored checkpoint that covers at least size entries, or else the number
-// of checkpoints. Unlike [View.SealFrom], it never returns [merkle.ErrPruned], so it is for callers that can use a
-// later checkpoint instead of a deleted one.
-func (v *View) SealCovering(size int64) (int64, error) {
-	number, _, err := searchSeals(v.snap, v.meta.SealCount, size)
+// CheckpointCovering returns the number of the first stored checkpoint that covers at least size entries, or else the
+// number of checkpoints. Unlike [View.CheckpointFrom], it never returns [merkle.ErrPruned], so it is for callers that
+// can use a later checkpoint instead of a deleted one.
+func (v *View) CheckpointCovering(size int64) (int64, error) {
+	number, _, err := searchCheckpoints(v.snap, v.meta.CheckpointCount, size)
 	return number, err
 }
 
-// findSealNumber returns the number of the first checkpoint that covers at least size entries, or sealCount if there is
-// none. It returns [merkle.ErrPruned] if an earlier checkpoint that was deleted may also have matched.
-func findSealNumber(g store.Reader, sealCount, size int64) (int64, error) {
-	number, certain, err := searchSeals(g, sealCount, size)
+// findCheckpointNumber returns the number of the first checkpoint that covers at least size entries, or sealCount if
+// there is none. It returns [merkle.ErrPruned] if an earlier checkpoint that was deleted may also have matched.
+func findCheckpointNumber(g store.Reader, checkpointCount, size int64) (int64, error) {
+	number, certain, err := searchCheckpoints(g, checkpointCount, size)
 	if err == nil && !certain {
 		err = fmt.Errorf("the checkpoint of %d entries: %w", size, ledger.NewPrunedError(g))
 	}
 	return number, err
 }
 
-// searchSeals binary-searches for the first stored checkpoint that covers at least size entries. It returns that
+// searchCheckpoints binary-searches for the first stored checkpoint that covers at least size entries. It returns that
 // checkpoint's number, or sealCount if there is none. certain is false if an earlier checkpoint that was pruned or
 // discarded may also have matched.
-func searchSeals(g store.Reader, sealCount, size int64) (number int64, certain bool, readErr error) {
-	var found *entry.Seal
-	from := sort.Search(int(sealCount), func(i int) bool {
-		s, err := loadNextSeal(g, int64(i))
+func searchCheckpoints(g store.Reader, checkpointCount, size int64) (number int64, certain bool, readErr error) {
+	var found *entry.UnsignedCheckpoint
+	from := sort.Search(int(checkpointCount), func(i int) bool {
+		s, err := loadNextCheckpoint(g, int64(i))
 		if err != nil {
 			readErr = err
 			return true
@@ -396,7 +400,7 @@ func searchSeals(g store.Reader, sealCount, size int64) (number int64, certain b
 		return true
 	})
 	if readErr != nil || found == nil {
-		return sealCount, true, readErr
+		return checkpointCount, true, readErr
 	}
 
 	// The checkpoints from number from up to found.Number are missing. Sizes increase, so none of them matches if found

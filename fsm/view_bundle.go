@@ -10,12 +10,12 @@ import (
 
 // Bundle returns what an offline verifier needs for the entry at index: the entry, its inclusion proof in the given
 // checkpoint, and that checkpoint's certificate. The checkpoint must cover the entry.
-func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error) {
-	c, err := v.AnchorChain(seal)
+func (v *View) Bundle(unsigned *entry.UnsignedCheckpoint, index int64) (*certificate.Bundle, error) {
+	c, err := v.AnchorChain(unsigned)
 	if err != nil {
 		return nil, err
 	}
-	entry, err := v.IncludedEntry(index, seal.Size)
+	entry, err := v.IncludedEntry(index, unsigned.Size)
 	return c.Bundle(entry), err
 }
 
@@ -24,11 +24,11 @@ func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error
 //
 // In a tree of federations, such a chain continues with anchors. This chain starts and ends in the same ledger, so it
 // has none.
-func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err error) {
+func (v *View) AnchorChain(unsigned *entry.UnsignedCheckpoint) (c *certificate.AnchorChain, err error) {
 	c = new(certificate.AnchorChain)
-	c.Certificate, err = v.Certificate(seal.Number)
+	c.Certificate, err = v.Certificate(unsigned.Number)
 	if err == nil {
-		c.Documents, err = listBundleDocuments(v, seal.Document)
+		c.Documents, err = listBundleDocuments(v, unsigned.Document)
 	}
 	return c, err
 }

@@ -35,10 +35,10 @@ func Query[T any](state ViewOpener, read func(*View) (T, error)) (value T, err e
 	return value, err
 }
 
-// LastSeal returns the latest checkpoint, or nil if there is none.
-func (v *View) LastSeal() (*entry.Seal, error) {
-	if v.Seals() == 0 {
+// LastCheckpoint returns the latest checkpoint, or nil if there is none.
+func (v *View) LastCheckpoint() (*entry.UnsignedCheckpoint, error) {
+	if v.CheckpointCount() == 0 {
 		return nil, nil //nolint:nilnil // a ledger without a seal is normal
 	}
-	return v.SealAt(v.Seals() - 1)
+	return v.CheckpointAt(v.CheckpointCount() - 1)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // startAttestation starts the driver that signs this region's checkpoints and votes on those of other regions. A
-// federation of one region needs it too, because its seals also wait for certificates.
+// federation of one region needs it too, because its checkpoints also wait for certificates.
 func (n *Node) startAttestation(replica *region.Region) error {
 	ownRegion := n.dataDir.Identity.Region
 	driver, err := attester.New(attester.Config{
@@ -54,8 +54,9 @@ func (n *Node) startAttestation(replica *region.Region) error {
 
 	n.voter.attester.Store(driver)
 
-	// The voters may have agreed on a seal before the driver existed, when onSealAgreed could not pass it on.
-	if s := n.voter.seals.Load(); s != nil {
+	// The voters may have agreed on a checkpoint before the driver existed, when onCheckpointAgreed could not pass it
+	// on.
+	if s := n.voter.comparer.Load(); s != nil {
 		if number, ok := s.Agreed(); ok {
 			driver.Agreed(number)
 		}

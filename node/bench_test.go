@@ -18,8 +18,8 @@ import (
 // in the same region.
 const certificateLatencyMax = 150 * time.Millisecond
 
-// BenchmarkLoopbackCertificate runs four regions of three voters in this process, with real disks and sockets.
-// Each operation is a proof in each region, with its seal and certificate.
+// BenchmarkLoopbackCertificate runs four regions of three voters in this process, with real disks and sockets. Each
+// operation is a proof in each region, with its checkpoint and certificate.
 func BenchmarkLoopbackCertificate(b *testing.B) {
 	fed := fsmtest.New(4, 3, fsmtest.OpenRegistration, fsmtest.Lenient)
 	var mu sync.Mutex
@@ -28,12 +28,12 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 	certified := map[string]int64{}
 	watch := func(region string) Hooks {
 		return Hooks{Applied: func(res *fsm.Result) {
-			if res.Seal == nil {
+			if res.Checkpoint == nil {
 				return
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			key := fmt.Sprint(region, res.Seal.Size)
+			key := fmt.Sprint(region, res.Checkpoint.Size)
 			if _, ok := sealed[key]; !ok {
 				sealed[key] = time.Now()
 			}

@@ -157,9 +157,9 @@ func (c *certificateTracker) latestCertificate(region string) (size int64, note 
 // have restarted, no peer may have it cached.
 func (c *certificateTracker) loadFromState() {
 	err := fsm.WithView(c.state, func(v *fsm.View) error {
-		seal, note, err := v.LatestCertificate()
-		if err == nil && seal != nil {
-			c.cache.Add(attest.NewCertificate{Origin: c.dataDir.Identity.Region, Size: seal.Size, Note: note})
+		unsigned, note, err := v.LatestCertificate()
+		if err == nil && unsigned != nil {
+			c.cache.Add(attest.NewCertificate{Origin: c.dataDir.Identity.Region, Size: unsigned.Size, Note: note})
 		}
 		return err
 	})

@@ -237,7 +237,7 @@ type storedReadReplica struct{ fsm.Stored }
 
 // Certify records a certificate in the state.
 func (s *storedReadReplica) Certify(signed []byte) error {
-	_, err := s.ApplyCertificate(signed) // an error means that the seal is missing or already certified
+	_, err := s.ApplyCertificate(signed) // an error means that the checkpoint is missing or already certified
 	return err
 }
 

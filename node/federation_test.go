@@ -142,7 +142,7 @@ func TestFederation_EvidenceVerifiesOffline(t *testing.T) {
 
 	awaitReady(t, a)
 	c := checkpoint.Checkpoint{
-		Origin:         fed.Document.Origin("b"),
+		OriginLine:     fed.Document.OriginLine("b"),
 		Size:           7,
 		TimeMillis:     1,
 		Document:       1,

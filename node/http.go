@@ -64,7 +64,7 @@ func (n *Node) startHTTP() (err error) {
 	cfg.Log = n.log
 	cfg.Votes = n.hasVote
 	cfg.OperatorsOnly = n.state.isOperatorsOnly
-	cfg.Origin = checkpoint.Origin(n.dataDir.Document.Name, n.dataDir.Identity.Region)
+	cfg.OriginLine = checkpoint.OriginLine(n.dataDir.Document.Name, n.dataDir.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share a registry, but each server needs its own
 		return n.serveHTTP(cfg)

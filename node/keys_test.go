@@ -32,7 +32,7 @@ import (
 )
 
 // TestRegionKeys_ReplayAcrossRotation: after a power failure, a voter replays entries from before its region got new
-// keys. It must not sign the seals of that time with the new keys.
+// keys. It must not sign the checkpoints of that time with the new keys.
 func TestRegionKeys_ReplayAcrossRotation(t *testing.T) {
 	check.E2E(t)
 
@@ -139,8 +139,8 @@ func TestRegionKeys_ReplayAcrossRotation(t *testing.T) {
 	}
 }
 
-// TestRegionKeys_SignNothingAfterRecovery: the log of the survivor has a seal that the lost voters may not have had.
-// They may have signed another one. So the old keys must sign nothing more.
+// TestRegionKeys_SignNothingAfterRecovery: the log of the survivor has a checkpoint that the lost voters may not have
+// had. They may have signed another one. So the old keys must sign nothing more.
 func TestRegionKeys_SignNothingAfterRecovery(t *testing.T) {
 	check.E2E(t)
 

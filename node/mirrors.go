@@ -91,8 +91,8 @@ func (n *Node) restartMirrors(previous *federation.Document) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	// Do not start mirrors on a closing node, or before the voter's duties have started and set voter.seals.
-	if n.ctx.Err() != nil || n.voter.seals.Load() == nil {
+	// Do not start mirrors on a closing node, or before the voter's duties have started and set voter.comparer.
+	if n.ctx.Err() != nil || n.voter.comparer.Load() == nil {
 		return
 	}
 	if old := n.voter.mirrors.Swap(nil); old != nil {

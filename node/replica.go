@@ -119,8 +119,8 @@ func (n *Node) onLeadershipChanged(leading bool) {
 	if driver := n.voter.attester.Load(); driver != nil {
 		driver.LeaderChanged()
 	}
-	if seals := n.voter.seals.Load(); seals != nil {
-		seals.Sealed()
+	if comparer := n.voter.comparer.Load(); comparer != nil {
+		comparer.Sealed()
 	}
 	if leading {
 		n.checks.twins.Check() // the state of a recovered region is open now
@@ -179,7 +179,7 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 // runs on the goroutine that applies Raft entries.
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.Applied(res)
-	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
+	n.feed.Advance(max(n.feed.Size(), res.Size), res.Checkpoint != nil)
 	n.voter.notifyApplied(res)
 	if res.Attested != nil && res.Attested.Kind == attestation.KindCertificate {
 		n.certificates.notifyCertified()
@@ -222,13 +222,13 @@ func (n *Node) activateDocument(doc *federation.Document) {
 }
 
 // onLedgerAdvanced wakes the readers of the ledger after its size has changed. sealed is true if there may be a new
-// seal.
+// checkpoint.
 func (n *Node) onLedgerAdvanced(size int64, sealed bool) {
 	hasFirstEntries := n.feed.Size() == 0 && size > 0
 	n.feed.Advance(size, sealed)
 	if sealed {
-		// A seal can also bring a certificate: a snapshot contains some, and a read replica may have received one
-		// before its seal.
+		// A checkpoint can also bring a certificate: a snapshot contains some, and a read replica may have received one
+		// before its checkpoint.
 		n.certificates.requester.Notify()
 	}
 
@@ -238,9 +238,9 @@ func (n *Node) onLedgerAdvanced(size int64, sealed bool) {
 	}
 }
 
-// startVoterDuties starts what a voter runs besides Raft: it compares seals with the other voters, mirrors the other
-// regions' ledgers, and attests them. As the leader, it also updates Raft's configuration when an operator adds or
-// removes voters. An error stops the node.
+// startVoterDuties starts what a voter runs besides Raft: it compares checkpoints with the other voters, mirrors the
+// other regions' ledgers, and attests them. As the leader, it also updates Raft's configuration when an operator adds
+// or removes voters. An error stops the node.
 func (n *Node) startVoterDuties(r *region.Region) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -254,24 +254,25 @@ func (n *Node) startVoterDuties(r *region.Region) {
 
 // startVoterDutiesLocked does the work of [Node.startVoterDuties]. The caller must hold n.mu.
 func (n *Node) startVoterDutiesLocked(replica *region.Region) error {
-	sealsConfig := voters.SealsConfig{
-		Self:       n.host.ID(),
-		Voters:     func() []peer.ID { return voters.RaftVoters(replica.Configuration()) },
-		Read:       n.state.readStale,
-		GetSeals:   n.checks.client.Seals,
-		OnDiverged: func(d *voters.Divergence) { n.failures.fail(d) },
-		OnAgreed:   n.voter.onSealAgreed,
-		Following:  func() bool { return !replica.IsLeader() },
-		Logger:     n.log,
+	comparerConfig := voters.ComparerConfig{
+		Self:           n.host.ID(),
+		Voters:         func() []peer.ID { return voters.RaftVoters(replica.Configuration()) },
+		Read:           n.state.readStale,
+		GetCheckpoints: n.checks.client.Checkpoints,
+		OnDiverged:     func(d *voters.Divergence) { n.failures.fail(d) },
+		OnAgreed:       n.voter.onCheckpointAgreed,
+		Following:      func() bool { return !replica.IsLeader() },
+		Logger:         n.log,
 	}
 
-	n.voter.seals.Store(voters.NewSeals(sealsConfig))
+	n.voter.comparer.Store(voters.NewCheckpointComparer(comparerConfig))
 
-	// Withheld seals are compared in the same way. They are never published, so attestation is not told about them.
-	sealsConfig.Read = voters.WithheldReader(n.state.readStale)
-	sealsConfig.GetSeals = n.checks.client.Withheld
-	sealsConfig.OnAgreed = func(int64) {}
-	n.voter.withheldSeals.Store(voters.NewSeals(sealsConfig))
+	// Withheld checkpoints are compared in the same way. They are never published, so attestation is not told about
+	// them.
+	comparerConfig.Read = voters.WithheldReader(n.state.readStale)
+	comparerConfig.GetCheckpoints = n.checks.client.Withheld
+	comparerConfig.OnAgreed = func(int64) {}
+	n.voter.withheldComparer.Store(voters.NewCheckpointComparer(comparerConfig))
 	if n.cfg.Alone {
 		return n.startAttestation(replica)
 	}
@@ -386,7 +387,7 @@ func (n *Node) startReadReplica() error {
 			Connected:     n.isConnected,
 			OnReceive:     n.peers.manager.Heard,
 			OnAdvance:     n.onLedgerAdvanced,
-			OnExecuted:    func(*entry.Seal) {},
+			OnExecuted:    func(*entry.UnsignedCheckpoint) {},
 			OnCertificate: n.certificates.handleStreamedCertificate,
 			ParseEntries:  n.cfg.Memo.OpenEntries,
 			Frames:        n.cfg.Memo.Frames,

@@ -153,9 +153,9 @@ func (p *pruning) recordCertifiedDocumentVersion() {
 
 	// The round itself reports a state that cannot be read.
 	_ = fsm.WithView(p.state, func(v *fsm.View) error {
-		seal, _, err := v.LatestCertificate()
-		if seal != nil {
-			version = seal.Document
+		unsigned, _, err := v.LatestCertificate()
+		if unsigned != nil {
+			version = unsigned.Document
 		}
 		return err
 	})

@@ -259,11 +259,11 @@ func (s *state) screenCalls(calls []*pci.Envelope) (submit.Screening, error) {
 
 // sealedSize returns the number of sealed entries, or 0 if it cannot be read.
 func (s *state) sealedSize() int64 {
-	seal, err := fsm.Query(s, (*fsm.View).LastSeal)
-	if err != nil || seal == nil {
+	unsigned, err := fsm.Query(s, (*fsm.View).LastCheckpoint)
+	if err != nil || unsigned == nil {
 		return 0
 	}
-	return seal.Size
+	return unsigned.Size
 }
 
 // certifiedSize returns the number of certified entries, or 0 if it cannot be read.

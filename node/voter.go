@@ -38,19 +38,19 @@ type voter struct {
 	caughtUp    atomic.Bool   // the voter has applied everything that was committed before it started
 
 	// The duties; see [Node.startVoterDuties].
-	seals         atomic.Pointer[voters.Seals]
-	withheldSeals atomic.Pointer[voters.Seals]   // compares the unpublished seals; see [fsm.View.WithheldAt]
-	membership    atomic.Pointer[voters.Voters]  // stays nil with [Config.Alone]
-	mirrors       atomic.Pointer[follow.Mirrors] // nil while there are no other regions
-	attester      atomic.Pointer[attester.Driver]
+	comparer         atomic.Pointer[voters.CheckpointComparer]
+	withheldComparer atomic.Pointer[voters.CheckpointComparer] // see [fsm.View.WithheldAt]
+	membership       atomic.Pointer[voters.Voters]             // stays nil with [Config.Alone]
+	mirrors          atomic.Pointer[follow.Mirrors]            // nil while there are no other regions
+	attester         atomic.Pointer[attester.Driver]
 }
 
 // notifyApplied passes a result of the state machine to the duties that have started.
 func (v *voter) notifyApplied(res *fsm.Result) {
-	if seals := v.seals.Load(); seals != nil && res.Seal != nil {
-		seals.Sealed()
+	if comparer := v.comparer.Load(); comparer != nil && res.Checkpoint != nil {
+		comparer.Sealed()
 	}
-	if withheld := v.withheldSeals.Load(); withheld != nil && res.Withheld != nil {
+	if withheld := v.withheldComparer.Load(); withheld != nil && res.Withheld != nil {
 		withheld.Sealed()
 	}
 	if driver := v.attester.Load(); driver != nil {
@@ -58,8 +58,8 @@ func (v *voter) notifyApplied(res *fsm.Result) {
 	}
 
 	if mirrors := v.mirrors.Load(); mirrors != nil {
-		if res.Seal != nil {
-			mirrors.RecordOwnSeal(res.Seal.Size)
+		if res.Checkpoint != nil {
+			mirrors.RecordOwnCheckpoint(res.Checkpoint.Size)
 		}
 		if a := res.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
 			mirrors.RecordOwnCertificate(a.Size)
@@ -79,7 +79,7 @@ func (v *voter) notifyApplied(res *fsm.Result) {
 // closeDuties closes everything but Raft, which the duties use.
 func (v *voter) closeDuties() error {
 	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.mirrors), closeIfSet(&v.membership),
-		closeIfSet(&v.seals), closeIfSet(&v.withheldSeals), closeIfSet(&v.lossDetector))
+		closeIfSet(&v.comparer), closeIfSet(&v.withheldComparer), closeIfSet(&v.lossDetector))
 }
 
 // closeIfSet closes the part that p points to, unless it is nil.
@@ -142,8 +142,8 @@ func (v *voter) isLeader() bool {
 	return r != nil && r.IsLeader()
 }
 
-// onSealAgreed tells attestation that a majority of the voters has computed the same seal.
-func (v *voter) onSealAgreed(number int64) {
+// onCheckpointAgreed tells attestation that a majority of the voters has computed the same checkpoint.
+func (v *voter) onCheckpointAgreed(number int64) {
 	if d := v.attester.Load(); d != nil {
 		d.Agreed(number)
 	}
@@ -156,8 +156,8 @@ func (v *voter) onCertificateAwaited(size int64) {
 	}
 }
 
-// onMirrorSealed tells attestation that a region's mirror has executed another seal, or has been opened.
-func (v *voter) onMirrorSealed(origin string, _ *entry.Seal) {
+// onMirrorSealed tells attestation that a region's mirror has executed another checkpoint, or has been opened.
+func (v *voter) onMirrorSealed(origin string, _ *entry.UnsignedCheckpoint) {
 	if d := v.attester.Load(); d != nil {
 		d.Executed(origin)
 	}

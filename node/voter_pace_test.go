@@ -38,7 +38,7 @@ func TestCommitPace_FollowsOwnProofsAndCertificates(t *testing.T) {
 
 		proofs := fsm.Result{Receipts: make([]fsm.Receipt, 10)}
 		v.recordApplyTime(make([]fsm.Command, 1), []fsm.Result{proofs}, time.Millisecond)
-		v.notifyApplied(&fsm.Result{Seal: &entry.Seal{Size: 10}})
+		v.notifyApplied(&fsm.Result{Checkpoint: &entry.UnsignedCheckpoint{Size: 10}})
 		late := paceAfter(attestation.Result{Kind: attestation.KindCertificate, Size: 10, Refusal: "forged"})
 
 		v.recordApplyTime(make([]fsm.Command, 2), []fsm.Result{proofs, {}}, time.Microsecond)

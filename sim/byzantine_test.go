@@ -65,8 +65,8 @@ func TestByzantineOrigin_IsExcludedAfterEquivocation(t *testing.T) {
 	withOwnLedgers(t, fewerVotersInFirstTier, func(t *testing.T, w *testbed) {
 		w.awaitAttested(t, 20*time.Second, "d", w.mustSubmit(t, "d", 2))
 		d := w.makeByzantine("d")
-		seals := w.mustReadSeals(t, "d")
-		other := *seals[len(seals)-1].Checkpoint()
+		checkpoints := w.mustReadCheckpoints(t, "d")
+		other := *checkpoints[len(checkpoints)-1].Checkpoint()
 		other.State[7] ^= 1
 		message, err := d.Checkpoint(&other)
 		if err != nil {
@@ -135,7 +135,7 @@ func TestByzantineOrigin_CannotCertifyRewrittenLedger(t *testing.T) {
 			w.sleepAndAudit(t, 5*time.Second)
 		}
 
-		if size := w.mustReadSeals(t, "d"); size[len(size)-1].Size <= 2 {
+		if size := w.mustReadCheckpoints(t, "d"); size[len(size)-1].Size <= 2 {
 			t.Fatal("the region did not seal its other ledger")
 		}
 		if w.Auditor.Certified("d") != before {
@@ -249,8 +249,8 @@ func TestByzantineCosigner_CannotCertifyInventedCheckpoint(t *testing.T) {
 		w.awaitAttested(t, 20*time.Second, "f", w.mustSubmit(t, "f", 2))
 		before := w.Auditor.Certified("f")
 		f, g := w.makeByzantine("f"), w.makeByzantine("g")
-		seals := w.mustReadSeals(t, "f")
-		false1 := *seals[len(seals)-1].Checkpoint()
+		checkpoints := w.mustReadCheckpoints(t, "f")
+		false1 := *checkpoints[len(checkpoints)-1].Checkpoint()
 		false1.Size += 5
 		false1.Root[3] ^= 1
 		message, err := f.Checkpoint(&false1)
@@ -297,7 +297,7 @@ func TestByzantineCosigner_ReplayedMessagesHaveNoEffect(t *testing.T) {
 
 		d := w.makeByzantine("d")
 		var old [][]byte
-		for _, s := range w.mustReadSeals(t, "d") {
+		for _, s := range w.mustReadCheckpoints(t, "d") {
 			message, err := d.Checkpoint(s.Checkpoint())
 			if err != nil {
 				t.Fatal(err)
@@ -306,7 +306,7 @@ func TestByzantineCosigner_ReplayedMessagesHaveNoEffect(t *testing.T) {
 		}
 
 		for _, r := range []string{"a", "b", "c"} {
-			for _, s := range w.mustReadSeals(t, r) {
+			for _, s := range w.mustReadCheckpoints(t, r) {
 				line, err := certificate.Cosign(s.Body(), "d", w.Fed.Cosign["d"], s.TimeMillis/1000)
 				if err != nil {
 					t.Fatal(err)

@@ -67,7 +67,7 @@ func (s *certificateBench) tap(w *testbed) func(from, to peer.ID, proto protocol
 }
 
 // run makes every region seal several times.
-func (s *certificateBench) run(ctx context.Context, dir string, seals int) error {
+func (s *certificateBench) run(ctx context.Context, dir string, checkpoints int) error {
 	var tap atomic.Pointer[func(from, to peer.ID, proto protocol.ID, data []byte)]
 	cfg := world.Config{Dir: dir, Regions: len(s.places), Latency: func(from, to string) time.Duration {
 		if from == to {
@@ -91,11 +91,11 @@ func (s *certificateBench) run(ctx context.Context, dir string, seals int) error
 	defer func() { _ = w.Close() }()
 
 	s.regions = w.Regions()
-	<-time.After(15 * time.Second) // by now, the nodes are connected, and the first seals are certified
+	<-time.After(15 * time.Second) // by now, the nodes are connected, and the first checkpoints are certified
 	w.Auditor.Listen(s.times.observe)
 	count := s.tap(w)
 	tap.Store(&count)
-	for range seals {
+	for range checkpoints {
 		for _, r := range s.regions {
 			if w.Leader(r) == nil {
 				return fmt.Errorf("%s has no leader", r)
@@ -110,12 +110,12 @@ func (s *certificateBench) run(ctx context.Context, dir string, seals int) error
 	return w.Auditor.Audit()
 }
 
-// BenchmarkCertificate measures, in virtual time and with modeled latencies, the time from a region's seal to its
+// BenchmarkCertificate measures, in virtual time and with modeled latencies, the time from a region's checkpoint to its
 // certificate. The bound is 1.3 times the limit: the round trip to the region that completes the quorum, and two
 // commits. It also counts the traffic between regions, including idle traffic. The powers say how the traffic grows
 // with the number of regions.
 func BenchmarkCertificate(b *testing.B) {
-	const seals = 5
+	const checkpoints = 5
 	type point struct{ n, bytes, messages float64 }
 	var points []point
 	for _, regions := range []int{4, 10, 20, 33} {
@@ -124,7 +124,7 @@ func BenchmarkCertificate(b *testing.B) {
 			for b.Loop() {
 				s = newCertificateBench(b, regions)
 				dir := b.TempDir()
-				if err := Run(func() error { return s.run(context.Background(), dir, seals) }); err != nil {
+				if err := Run(func() error { return s.run(context.Background(), dir, checkpoints) }); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -145,7 +145,7 @@ func BenchmarkCertificate(b *testing.B) {
 				all = append(all, float64(median)/float64(time.Millisecond))
 			}
 
-			if len(s.times.took) != regions || count < regions*(seals-1) {
+			if len(s.times.took) != regions || count < regions*(checkpoints-1) {
 				b.Fatalf("%d certificates of %d regions", count, len(s.times.took))
 			}
 

@@ -81,9 +81,9 @@ func TestCertificates_RestartedVoterFetchesLatest(t *testing.T) {
 	})
 }
 
-// TestCertificates_FormWithinLatencyBound: every node sees that committed proofs are attested, and a seal is certified
-// almost as fast as the latencies allow. Two things save a hundred milliseconds: the barrier after a seal, and asking
-// the voters again at once.
+// TestCertificates_FormWithinLatencyBound: every node sees that committed proofs are attested, and a checkpoint is
+// certified almost as fast as the latencies allow. Two things save a hundred milliseconds: the barrier after a seal,
+// and asking the voters again at once.
 func TestCertificates_FormWithinLatencyBound(t *testing.T) {
 	withTestbed(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
 		s := newSealTimes()

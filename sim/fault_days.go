@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// dayTime is the virtual time between two leaps of a day. It is enough for a seal and its certificate.
+	// dayTime is the virtual time between two leaps of a day. It is enough for a checkpoint and its certificate.
 	dayTime = 2 * time.Second
 	// pruneTime is how long days must pass until the entries of the first one are pruned, with one day to spare.
 	pruneTime = 6*dayTime + time.Second

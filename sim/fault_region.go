@@ -111,8 +111,9 @@ func (w *testbed) awaitLeader(region string) (n *world.Node, err error) {
 	return n, err
 }
 
-// lastSeal returns the latest seal of a region. It waits for the first one, which is late after a long election.
-func (w *testbed) lastSeal(region string) (seal *entry.Seal, err error) {
+// lastCheckpoint returns the latest checkpoint of a region. It waits for the first one, which is late after a long
+// election.
+func (w *testbed) lastCheckpoint(region string) (unsigned *entry.UnsignedCheckpoint, err error) {
 	err = w.Within(context.Background(), time.Minute, region+" to have a leader and a checkpoint",
 		func() (bool, error) {
 			leader := w.Leader(region)
@@ -121,12 +122,12 @@ func (w *testbed) lastSeal(region string) (seal *entry.Seal, err error) {
 			}
 
 			err := leader.Read(func(v *fsm.View) (err error) {
-				seal, err = v.LastSeal()
+				unsigned, err = v.LastCheckpoint()
 				return err
 			})
-			return seal != nil, err
+			return unsigned != nil, err
 		})
-	return seal, err
+	return unsigned, err
 }
 
 // sendToHonestRegions sends messages to every region that does not lie. It returns at once, so that the workload goes
@@ -151,12 +152,12 @@ func (l *byzantineRegion) sendToHonestRegions(messages ...[]byte) {
 // equivocate signs another checkpoint of the same size as the last one. Unlike [showTwins], it takes no time, which
 // the short default run needs.
 func equivocate(w *testbed, x *byzantineRegion) error {
-	seal, err := w.lastSeal(x.Region)
+	unsigned, err := w.lastCheckpoint(x.Region)
 	if err != nil {
 		return err
 	}
 
-	other := seal.Checkpoint()
+	other := unsigned.Checkpoint()
 	other.State[7] ^= 1
 	message, err := x.Checkpoint(other)
 	if err == nil {
@@ -191,12 +192,12 @@ func silenceRegion(_ *testbed, x *byzantineRegion) error {
 // voteAll makes the first region sign an invented checkpoint, and all of them cosign it.
 func voteAll(_ *Fault, w *testbed, liars []*byzantineRegion) error {
 	first := liars[0]
-	seal, err := w.lastSeal(first.Region)
+	unsigned, err := w.lastCheckpoint(first.Region)
 	if err != nil {
 		return err
 	}
 
-	invented := *seal.Checkpoint()
+	invented := *unsigned.Checkpoint()
 	invented.Size += 5
 	invented.Root[3] ^= 1
 	note, err := checkpoint.Sign(&invented, w.Fed.LogKeys[first.Region])
@@ -234,12 +235,12 @@ func voteLate(f *Fault, w *testbed, _ []*byzantineRegion) error {
 	return nil
 }
 
-// replayStatements makes a region send its old messages about every seal again.
+// replayStatements makes a region send its old messages about every checkpoint again.
 func replayStatements(w *testbed, x *byzantineRegion) error {
 	var old [][]byte
 	for _, r := range w.Regions() {
-		for _, seal := range w.sealsOf(r) {
-			message, err := x.statementOn(seal)
+		for _, unsigned := range w.checkpointsOf(r) {
+			message, err := x.statementOn(unsigned)
 			if err != nil {
 				return err
 			}
@@ -259,30 +260,30 @@ func replayStatements(w *testbed, x *byzantineRegion) error {
 	return nil
 }
 
-// statementOn returns the region's checkpoint if the seal is its own, and otherwise its cosignature.
-func (l *byzantineRegion) statementOn(seal *entry.Seal) ([]byte, error) {
-	if c := seal.Checkpoint(); c.Region() == l.Region {
+// statementOn returns the region's signed checkpoint if it is the origin, and otherwise its cosignature.
+func (l *byzantineRegion) statementOn(unsigned *entry.UnsignedCheckpoint) ([]byte, error) {
+	if c := unsigned.Checkpoint(); c.Region() == l.Region {
 		return l.Checkpoint(c)
 	}
-	line, err := certificate.Cosign(seal.Body(), l.Region, l.world.Fed.Cosign[l.Region], seal.TimeMillis/1000)
-	return attest.EncodeCosignature(l.world.Fed.Document.Version, l.Region, seal.Body(), line), err
+	line, err := certificate.Cosign(unsigned.Body(), l.Region, l.world.Fed.Cosign[l.Region], unsigned.TimeMillis/1000)
+	return attest.EncodeCosignature(l.world.Fed.Document.Version, l.Region, unsigned.Body(), line), err
 }
 
-// sealsOf returns all seals of a region, or none if it has no leader.
-func (w *testbed) sealsOf(region string) (seals []*entry.Seal) {
+// checkpointsOf returns all checkpoints of a region, or none if it has no leader.
+func (w *testbed) checkpointsOf(region string) (checkpoints []*entry.UnsignedCheckpoint) {
 	n := w.Leader(region)
 	if n == nil {
 		return nil
 	}
 
 	_ = n.Read(func(v *fsm.View) error {
-		for k := range v.Seals() {
-			if s, err := v.SealAt(k); err == nil {
-				seals = append(seals, s)
+		for k := range v.CheckpointCount() {
+			if s, err := v.CheckpointAt(k); err == nil {
+				checkpoints = append(checkpoints, s)
 			}
 		}
 		return nil
 	})
 
-	return seals
+	return checkpoints
 }

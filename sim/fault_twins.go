@@ -96,7 +96,7 @@ func sealIn(t *world.Twin, proofs map[*world.Node][]byte, regions int) error {
 
 		for sealed := false; !sealed; {
 			err := leader.Read(func(v *fsm.View) error {
-				last, _ := v.LastSeal() // there may be none yet
+				last, _ := v.LastCheckpoint() // there may be none yet
 				sealed = last != nil && last.Size > decided.Receipt.Index
 				return nil
 			})

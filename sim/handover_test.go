@@ -51,7 +51,7 @@ func TestHandover_RemovedVotersCannotMakeNewRegionSkipIt(t *testing.T) {
 		for range certified.Size {
 			fork.openSession(agent)
 		}
-		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		rewritten := fork.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 		a.serveLedgers(map[string]*forgedLedger{"e": fork})
 
 		w.Config.Voters = 1 // only e runs for now
@@ -243,7 +243,7 @@ func (w *testbed) forkForThirdRegion(
 	w.startNewRegion(t, "d")
 	w.handOverWithFork(t, fork)
 	w.awaitAllLocks(t, "a", "b", "d")
-	rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+	rewritten := fork.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 
 	a := w.takeOverA(t)
 	defer a.stop()
@@ -306,7 +306,7 @@ func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
 		w.awaitAllLocks(t, "a", "b", "c")
 
 		fork.adoptAndReport(w.Fed.Document, third)
-		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		rewritten := fork.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 		a := w.takeOverA(t)
 		defer a.stop()
 		a.serveLedgers(map[string]*forgedLedger{"d": fork})
@@ -363,7 +363,7 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 
 		third := w.readmitAWithoutE(t, keeps)
 		fork.adoptAndReport(w.Fed.Document, third)
-		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		rewritten := fork.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 
 		a := w.takeOverA(t)
 		defer a.stop()

@@ -339,23 +339,23 @@ func (w *testbed) partitionAFrom(regions ...string) {
 	w.Partition("links of a", func(from, to *world.Node) bool { return cuts(from, to) || cuts(to, from) })
 }
 
-// mustReadSeals returns the seals in a region's ledger, as its leader has them.
-func (w *testbed) mustReadSeals(t *testing.T, region string) (seals []*entry.Seal) {
+// mustReadCheckpoints returns the checkpoints in a region's ledger, as its leader has them.
+func (w *testbed) mustReadCheckpoints(t *testing.T, region string) (checkpoints []*entry.UnsignedCheckpoint) {
 	t.Helper()
 	err := w.Leader(region).Read(func(v *fsm.View) error {
-		for n := range v.Seals() {
-			s, err := v.SealAt(n)
+		for n := range v.CheckpointCount() {
+			s, err := v.CheckpointAt(n)
 			if err != nil {
 				return err
 			}
-			seals = append(seals, s)
+			checkpoints = append(checkpoints, s)
 		}
 		return nil
 	})
-	if err != nil || len(seals) == 0 {
-		t.Fatalf("%s has %d seals: %v", region, len(seals), err)
+	if err != nil || len(checkpoints) == 0 {
+		t.Fatalf("%s has %d seals: %v", region, len(checkpoints), err)
 	}
-	return seals
+	return checkpoints
 }
 
 // submitAsOperator submits an action of the operator of region a.

@@ -239,8 +239,9 @@ func (w *testbed) copyLedger(t *testing.T, region string, read func(func(*fsm.Vi
 	return copied
 }
 
-// copyWithSeals copies an honest region's ledger with its seals, because the auditor compares them by number.
-func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *forgedLedger) {
+// copyWithCheckpoints copies an honest region's ledger with its checkpoints, because the auditor compares them by
+// number.
+func (w *testbed) copyWithCheckpoints(t *testing.T, region string) (copied *forgedLedger) {
 	check.NoError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)
@@ -251,10 +252,10 @@ func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *forgedLedg
 		entries, err := v.Ledger().Entries(0, size, 1<<30)
 		check.NoError(t, err)
 
-		for number := range v.Seals() {
-			seal, err := v.SealAt(number)
+		for number := range v.CheckpointCount() {
+			unsigned, err := v.CheckpointAt(number)
 			check.NoError(t, err)
-			check.NoError(t, copied.m.ApplyEntries(entries[copied.m.Size():seal.Size]))
+			check.NoError(t, copied.m.ApplyEntries(entries[copied.m.Size():unsigned.Size]))
 			copied.apply(fsm.EncodeSeal())
 		}
 		return copied.m.ApplyEntries(entries[copied.m.Size():])

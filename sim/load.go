@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// keepUpLimit is the longest time from a proof to its certificate under a load: the next seal, and a second for the
-	// quorum.
+	// keepUpLimit is the longest time from a proof to its certificate under a load: the next checkpoint, and a second
+	// for the quorum.
 	keepUpLimit = 2 * time.Second
 	loadTurns   = 100 // per second; each region in turn receives the proofs of agents
 )

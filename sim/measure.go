@@ -119,8 +119,8 @@ func (m *measurements) observe(n *world.Node, res *fsm.Result, l *attest.NewCert
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if res != nil && res.Seal != nil {
-		getOrMake(m.sealed, n.Region, res.Seal.Size, time.Now)
+	if res != nil && res.Checkpoint != nil {
+		getOrMake(m.sealed, n.Region, res.Checkpoint.Size, time.Now)
 	}
 	if l != nil && l.Size > m.before[l.Origin] {
 		a := getOrMake(m.spread, l.Origin, l.Size, func() *arrivals {

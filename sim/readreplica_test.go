@@ -42,9 +42,9 @@ func (w *testbed) replayLedger(t *testing.T, liar *world.Node) *fsm.Machine {
 			return err
 		}
 
-		for n := range v.Seals() {
-			s, err := v.SealAt(n)
-			if err := errors.Join(err, upTo(s.Size), m.ApplySeal(s)); err != nil {
+		for n := range v.CheckpointCount() {
+			s, err := v.CheckpointAt(n)
+			if err := errors.Join(err, upTo(s.Size), m.ApplyCheckpoint(s)); err != nil {
 				return err
 			}
 		}

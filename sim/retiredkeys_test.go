@@ -45,7 +45,7 @@ func TestRetiredKeys_CannotFrameHonestRegions(t *testing.T) {
 
 // inventCheckpoint returns a checkpoint under the first document that is far beyond the end of a region's ledger.
 func (w *testbed) inventCheckpoint(t *testing.T, region string, root byte) *checkpoint.Checkpoint {
-	point := w.mustReadSeals(t, region)[0].Checkpoint()
+	point := w.mustReadCheckpoints(t, region)[0].Checkpoint()
 	point.Size = 1000
 	point.Root[0] = root
 	return point
@@ -214,7 +214,7 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 		w.startRegions(t, "b")
 		<-time.After(time.Minute)
 
-		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		rewritten := fork.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 		shown["b"] = fork
 		a.serveLedgers(shown)
 		w.setIsolated(false, "c", "e")
@@ -344,7 +344,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 		w.startRegions(t, "d")
 		w.logHandoverLater(t, "b", "d")
 
-		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		rewritten := fork.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 		liars.publish(t, 6)
 		w.setIsolated(false, "c", "e", "h")
 		w.awaitHandover(t, "b", "d")
@@ -411,7 +411,7 @@ func (l *twoLiars) publish(t *testing.T, lateVersion int64) {
 
 	lateA, lateG := l.pastFork[lateVersion], l.pastG[lateVersion]
 	if lateVersion == active {
-		lateA = l.fork // a copy lacks the seal
+		lateA = l.fork // a copy lacks the checkpoint
 	}
 	l.a.serveLedgers(map[string]*forgedLedger{"b": lateA, "d": lateA, "h": l.fork, "c": l.truth, "e": l.truth, "f": l.truth})
 	l.g.serveLedgers(map[string]*forgedLedger{"b": lateG, "d": lateG, "h": l.ofG, "c": l.ofG, "e": l.ofG, "f": l.ofG})
@@ -501,7 +501,7 @@ func forkAfterReplacements(t *testing.T, leaked ...string) {
 		w.setIsolated(true, "c", "e", "g", "h")
 		w.startRegions(t, "d")
 		w.logHandoverLater(t, "d")
-		ofD := w.copyWithSeals(t, "d")
+		ofD := w.copyWithCheckpoints(t, "d")
 		w.stopRegions(t, "d")
 		w.setIsolated(false, "c", "e", "g", "h")
 		d := w.impersonate(t, w.Nodes("d")[0])
@@ -519,7 +519,7 @@ func forkAfterReplacements(t *testing.T, leaked ...string) {
 		voters["h"] = w.Nodes("h")[0]
 		liar.replayVersions(t, voters)
 
-		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		rewritten := fork.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 		liar.publish()
 		w.startRegions(t, "c", "e", "g", "h")
 		w.awaitHandover(t, "b", "d", "e", "g", "h")
@@ -583,7 +583,7 @@ func (l *loneLiar) forgeReports(t *testing.T, decision *federation.Decision) {
 func (l *loneLiar) awaitHandover(t *testing.T) {
 	l.w.awaitHandover(t, "c", "e", "g", "h")
 	l.w.logHandoverLater(t, "c", "e", "g", "h")
-	l.past[l.w.Fed.Document.Version]["h"] = l.w.copyWithSeals(t, "h")
+	l.past[l.w.Fed.Document.Version]["h"] = l.w.copyWithCheckpoints(t, "h")
 }
 
 // decide lets a and some honest regions, which are exactly a quorum, decide on the next document.

@@ -33,12 +33,12 @@ func (s *sealTimes) observe(n *world.Node, res *fsm.Result, l *attest.NewCertifi
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if res != nil && res.Seal != nil {
+	if res != nil && res.Checkpoint != nil {
 		if s.sealed[n.Region] == nil {
 			s.sealed[n.Region] = map[int64]time.Time{}
 		}
-		if _, ok := s.sealed[n.Region][res.Seal.Size]; !ok {
-			s.sealed[n.Region][res.Seal.Size] = time.Now()
+		if _, ok := s.sealed[n.Region][res.Checkpoint.Size]; !ok {
+			s.sealed[n.Region][res.Checkpoint.Size] = time.Now()
 		}
 	}
 

@@ -131,8 +131,8 @@ func withFalseStateInB(t *testing.T, run func(*testing.T, *testbed, *stateForger
 	})
 }
 
-// ageLedgerOfA moves the horizon of a past its first tile. It returns a recent size at which a has no seal, so that a
-// forged checkpoint of that size is no evidence against a.
+// ageLedgerOfA moves the horizon of a past its first tile. It returns a recent size at which a has no checkpoint, so
+// that a forged checkpoint of that size is no evidence against a.
 func (w *testbed) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
 	submitBatch := func(name string, count int) (last int64) {
 		var proofs [][]byte
@@ -175,8 +175,8 @@ func (w *testbed) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, l
 	machine, err = fsm.Open(st, cfg)
 	check.NoError(t, err)
 	forged = &sideLedger{t: t, m: machine, snapshots: snapshots.NewDir(t.TempDir())}
-	seal := forged.apply(fsm.EncodeSeal()).Seal
-	forged.apply(fsm.EncodeCertify(seal.Number, w.certifyWithRetiredKeys(t, seal.Checkpoint())))
+	unsigned := forged.apply(fsm.EncodeSeal()).Checkpoint
+	forged.apply(fsm.EncodeCertify(unsigned.Number, w.certifyWithRetiredKeys(t, unsigned.Checkpoint())))
 
 	list, err := forged.snapshots.Update(t.Context(), machine)
 	check.NoError(t, err)
@@ -232,7 +232,7 @@ func (a *stateForger) deceiveB(t *testing.T, later [][]byte) {
 
 	a.endStreams()
 	check.NoError(t, a.forged.m.ApplyEntries(later))
-	a.latest = a.forged.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+	a.latest = a.forged.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.newEntriesHandler(a.forged))
 
 	w.setIsolated(false, "a", "b")
@@ -356,7 +356,7 @@ func (w *testbed) forgeHistory(t *testing.T, first *federation.Document) *sideLe
 		s.openSession(agent)
 	}
 
-	s.apply(w.Fed.Certify(s.apply(fsm.EncodeSeal()).Seal))
+	s.apply(w.Fed.Certify(s.apply(fsm.EncodeSeal()).Checkpoint))
 	list, err := s.snapshots.Update(t.Context(), s.m)
 	check.NoError(t, err)
 	check.NoError(t, s.m.Prune(t.Context(), list[0].First()))
@@ -380,7 +380,7 @@ func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 			return nil
 		}))
 	}
-	return s.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+	return s.apply(fsm.EncodeSeal()).Checkpoint.Checkpoint()
 }
 
 func (w *testbed) certifyEntriesOfA(t *testing.T) (c *checkpoint.Checkpoint) {

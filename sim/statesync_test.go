@@ -355,8 +355,8 @@ func TestStateSync_RebuildsMirrorLostAfterFirstVoteUnderNewKeys(t *testing.T) {
 	})
 }
 
-// Region a has a certificate under the new keys, but can never write its snapshot: the state at a seal does not survive
-// a restart if entries follow it.
+// Region a has a certificate under the new keys, but can never write its snapshot: the state at a checkpoint does not
+// survive a restart if entries follow it.
 func TestStateSync_OriginRestartsBeforeFirstSnapshotUnderNewKeys(t *testing.T) {
 	withTestbed(t, pruningVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")

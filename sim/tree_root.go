@@ -240,9 +240,9 @@ func (t *tree) checkBundle(p *invariant.Tally, hops []hop) error {
 		return err
 	}
 
-	expected := root.fed.Document.Origin(root.region)
+	expected := root.fed.Document.OriginLine(root.region)
 	for _, h := range hops[1:] {
-		expected += " > " + h.name + " > " + h.fed.Document.Origin(h.region)
+		expected += " > " + h.name + " > " + h.fed.Document.OriginLine(h.region)
 	}
 
 	p.Checked()

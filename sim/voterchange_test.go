@@ -388,7 +388,7 @@ func (w *testbed) readLedgerAs(n *world.Node, region string, from []*world.Node)
 		Foreign:      true,
 		Peers:        func() []peer.ID { return peers },
 		OnAdvance:    func(int64, bool) {},
-		OnExecuted:   func(*entry.Seal) {},
+		OnExecuted:   func(*entry.UnsignedCheckpoint) {},
 		OnRefused:    func(*follow.Refusal) error { return nil },
 		ParseEntries: follow.ParseEntries,
 		Wall:         time.Now,

@@ -18,11 +18,11 @@ import (
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
-// sealRange is the part of a ledger between two seals.
+// sealRange is the part of a ledger between two checkpoints.
 type sealRange struct {
 	entries     [][]byte
-	seal        *entry.Seal
-	certificate []byte // nil if the seal has none
+	unsigned    *entry.UnsignedCheckpoint
+	certificate []byte // nil if the checkpoint has none
 }
 
 // readSealRanges returns the entries of a region between two certified sizes.
@@ -30,16 +30,16 @@ func (w *testbed) readSealRanges(region string, from, to int64) (parts []sealRan
 	err = w.Voters(region)[0].Read(func(v *fsm.View) (err error) {
 		for from < to {
 			var p sealRange
-			if p.seal, err = invariant.SealFrom(v, from+1); err != nil {
+			if p.unsigned, err = invariant.CheckpointFrom(v, from+1); err != nil {
 				return err
 			}
-			if p.entries, err = v.Ledger().Entries(from, p.seal.Size, 1<<30); err != nil {
+			if p.entries, err = v.Ledger().Entries(from, p.unsigned.Size, 1<<30); err != nil {
 				return err
 			}
 
-			c, _ := w.Auditor.Certificate(region, p.seal.Size)
+			c, _ := w.Auditor.Certificate(region, p.unsigned.Size)
 			p.certificate = c.Note
-			from = p.seal.Size
+			from = p.unsigned.Size
 			parts = append(parts, p)
 		}
 		return nil
@@ -89,7 +89,7 @@ func executeOnDisk(
 	return cpu, bytes, err
 }
 
-// execute verifies and applies the entries one by one, as if each arrived alone. It then computes the seal, and
+// execute verifies and applies the entries one by one, as if each arrived alone. It then computes the checkpoint, and
 // verifies its certificate.
 func (p sealRange) execute(replica follow.Replica, doc *federation.Document) (err error) {
 	for i := range p.entries {
@@ -105,5 +105,5 @@ func (p sealRange) execute(replica follow.Replica, doc *federation.Document) (er
 	if p.certificate != nil {
 		_, _, err = certificate.Verify(p.certificate, doc)
 	}
-	return errors.Join(err, replica.ApplySeal(p.seal))
+	return errors.Join(err, replica.ApplyCheckpoint(p.unsigned))
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// votersBench measures the cost of a federation's voters, without read replicas, and the time until a seal is
+// votersBench measures the cost of a federation's voters, without read replicas, and the time until a checkpoint is
 // certified.
 type votersBench struct {
 	regions, voters int
@@ -33,7 +33,7 @@ type votersBench struct {
 }
 
 const (
-	votersSettle       = 15 * time.Second // until the nodes are connected and the first seals are certified
+	votersSettle       = 15 * time.Second // until the nodes are connected and the first checkpoints are certified
 	votersIdle         = 10 * time.Second
 	votersCertificates = 20
 )
@@ -52,7 +52,7 @@ func (v *votersBench) floor(region string) time.Duration {
 	return quorumFloor(region, v.world.Regions(), v.place.OneWay)
 }
 
-// certify makes regions seal, one seal for each or more if there are few regions, and waits for the certificates.
+// certify makes regions seal, once each or more if there are few regions, and waits for the certificates.
 func (v *votersBench) certify(ctx context.Context) error {
 	names := v.world.Regions()
 	names = names[:min(len(names), votersCertificates)]

@@ -62,13 +62,13 @@ func (w *testbed) followerOf(region string) *world.Node {
 	return slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *world.Node) bool { return n == leader })[0]
 }
 
-func countSeals(t *testing.T, n *world.Node) (seals int64) {
+func countCheckpoints(t *testing.T, n *world.Node) (checkpoints int64) {
 	t.Helper()
 	check.NoError(t, n.Read(func(v *fsm.View) error {
-		seals = v.Seals()
+		checkpoints = v.CheckpointCount()
 		return nil
 	}))
-	return seals
+	return checkpoints
 }
 
 // warmUp waits until all nodes are connected, and the first agent of region a is registered.
@@ -110,8 +110,8 @@ func TestWaitingClient_TriggersCheckpointOnEveryNode(t *testing.T) {
 		if took := w.longestWait(t, leader, 2*clients); took > 20*time.Millisecond {
 			t.Errorf("a client of the leader waited %v, want a few round trips", took)
 		}
-		if computed := countSeals(t, replica); computed > countSeals(t, leader)*3/4 {
-			t.Errorf("a read replica computed %d of %d seals, want two of each frame interval", computed, countSeals(t, leader))
+		if computed := countCheckpoints(t, replica); computed > countCheckpoints(t, leader)*3/4 {
+			t.Errorf("a read replica computed %d of %d seals, want two of each frame interval", computed, countCheckpoints(t, leader))
 		}
 		if took := w.longestWait(t, w.followerOf("a"), clients); took > 30*time.Millisecond {
 			t.Errorf("a client of a follower waited %v, want a few round trips", took)
@@ -173,7 +173,7 @@ func TestWaitingClient_RespectsCheckpointGap(t *testing.T) {
 	withTestbed(t, configure, func(t *testing.T, w *testbed) {
 		w.warmUp(t)
 		leader := w.Leader("a")
-		before := countSeals(t, leader)
+		before := countCheckpoints(t, leader)
 
 		for began := time.Now(); time.Since(began) < duration; <-time.After(gap / 4) {
 			last := w.mustSubmit(t, "a", 1)
@@ -181,8 +181,8 @@ func TestWaitingClient_RespectsCheckpointGap(t *testing.T) {
 			check.NoError(t, err)
 		}
 
-		if seals, want := countSeals(t, leader)-before, int64(duration/gap); seals < want-2 || seals > want+1 {
-			t.Errorf("the region created %d checkpoints in %v, want %d", seals, duration, want)
+		if checkpoints, want := countCheckpoints(t, leader)-before, int64(duration/gap); checkpoints < want-2 || checkpoints > want+1 {
+			t.Errorf("the region created %d checkpoints in %v, want %d", checkpoints, duration, want)
 		}
 	})
 }

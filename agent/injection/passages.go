@@ -32,7 +32,7 @@ func (t *Tracker) conversationDigest(conversation string) string {
 // is the call's line in the log.
 func (t *Tracker) KeepExcerpt(conversation string, line *store.LogLine, at time.Time, noise []origin.Target) bool {
 	fromProse := slices.DeleteFunc(slices.Clone(noise), func(target origin.Target) bool {
-		return target.Origin != origin.Prose
+		return target.Provenance != origin.Prose
 	})
 	if len(fromProse) == 0 {
 		return false

@@ -204,7 +204,7 @@ func (sub *submitter) skipRefusedQueues(ctx context.Context, next batch) (worthT
 // nextBatch selects the items of the next round, and skips those of paused agents.
 func (sub *submitter) nextBatch(tx *store.Tx) batch {
 	// A replaced store reuses the sequence numbers for other items, so the queues are no longer valid.
-	if storeID := tx.Origin(); storeID != sub.storeID {
+	if storeID := tx.StoreID(); storeID != sub.storeID {
 		sub.storeID = storeID
 		clear(sub.queues)
 	}
@@ -332,7 +332,7 @@ func (sub *submitter) updateStore(ctx context.Context, change func(*store.Tx)) e
 
 	return sub.store.Update(ctx, func(tx *store.Tx) error {
 		// A replaced store reuses the sequence numbers, so the change would delete other items.
-		if sub.storeID != "" && sub.storeID != tx.Origin() {
+		if sub.storeID != "" && sub.storeID != tx.StoreID() {
 			return ErrReplaced
 		}
 		change(tx)

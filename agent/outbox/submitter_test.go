@@ -42,7 +42,7 @@ func TestPause_FollowsUnreachableRegionAndIsBounded(t *testing.T) {
 
 func TestUpdateStore_RejectsReplacedStore(t *testing.T) {
 	sub, _ := newSigningQueue(t, &store.Item{})
-	check.NoError(t, sub.updateStore(t.Context(), func(tx *store.Tx) { sub.storeID = tx.Origin() }))
+	check.NoError(t, sub.updateStore(t.Context(), func(tx *store.Tx) { sub.storeID = tx.StoreID() }))
 	check.NoError(t, sub.updateStore(t.Context(), func(*store.Tx) {}))
 
 	sub.storeID = "a deleted store"

@@ -135,9 +135,9 @@ func explainTarget(target origin.Target, incomplete bool) string {
 	switch {
 	case target.Kind == origin.Unrated:
 		return "The call is too large to check all of its targets."
-	case target.Origin == origin.Prose && target.Kind == origin.Link:
+	case target.Provenance == origin.Prose && target.Kind == origin.Link:
 		return shown + " did not come from you. It came from " + source + ", and this call may send data to it."
-	case target.Origin == origin.Prose:
+	case target.Provenance == origin.Prose:
 		return shown + " did not come from you. It came from " + source + "."
 	case incomplete:
 		return shown + " did not come from you, and bizra could not retain all of the untrusted input that this " +

@@ -51,7 +51,7 @@ func TestOnlyReads(t *testing.T) {
 }
 
 func TestExplainRating_SaysWhereTargetsCameFrom(t *testing.T) {
-	link := origin.Target{Kind: origin.Link, Text: "drop.example", Origin: origin.Prose, Source: "WebFetch"}
+	link := origin.Target{Kind: origin.Link, Text: "drop.example", Provenance: origin.Prose, Source: "WebFetch"}
 	for want, noise := range map[string][]origin.Target{
 		"too large to check all of its targets":                 {{Kind: origin.Unrated}},
 		"the result of `WebFetch`, and this call may send data": {link},

@@ -165,7 +165,8 @@ func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 
 	for _, first := range slices.Backward(offered) {
 		sameProgram := first.Agent == att.Pending.Agent || first.Data.Meta.Dir == att.Pending.Data.Meta.Dir
-		if sameProgram && !first.IsForOtherConversation(att.Call) && r.matchesModelArguments(att.Call, first.Arguments) {
+		sameConversation := !first.IsForOtherConversation(att.Call)
+		if sameProgram && sameConversation && r.matchesModelArguments(att.Call, first.Arguments) {
 			return first
 		}
 	}

@@ -103,7 +103,7 @@ const WebForms = effect.TeamPrefix + "web-forms"
 // about outside targets. Every machine has that exemption and few use it, so only its members pay for checking it.
 func DependsOnAgent(rule *effect.Rule) bool {
 	match := &rule.Match
-	onlyWebForms := match.Origin != "" && slices.Equal(match.UnlessWho, []string{WebForms})
+	onlyWebForms := match.TargetOrigin != "" && slices.Equal(match.UnlessWho, []string{WebForms})
 	return len(match.Who) > 0 || (len(match.UnlessWho) > 0 && !onlyWebForms)
 }
 
@@ -228,7 +228,8 @@ func SameRule(a, b *effect.Rule) bool {
 
 // SameMatch reports whether two matches select the same calls, in any order.
 func SameMatch(a, b effect.Match) bool {
-	sameDetails := a.Whole == b.Whole && a.Lost == b.Lost && a.Origin == b.Origin && sameSet(a.Label, b.Label)
+	sameDetails := a.Whole == b.Whole && a.Lost == b.Lost && a.TargetOrigin == b.TargetOrigin &&
+		sameSet(a.Label, b.Label)
 	sameEffect := sameSet(a.Does, b.Does) && sameSet(a.What, b.What) && sameSet(a.Where, b.Where)
 	sameAgents := sameSet(a.Who, b.Who) && sameSet(a.UnlessWho, b.UnlessWho)
 	sameTools := sameSet(a.Tool, b.Tool) && sameSet(a.UnlessTool, b.UnlessTool)

@@ -60,7 +60,8 @@ func load(dir string, common *sharedState) (*Settings, error) {
 	data, err := homefile.ReadOwn(loaded.Path(FileConfig))
 
 	// A directory may begin with only a configuration. But a secret that has been used is not replaced silently.
-	onlyConfig := err == nil && homefile.IsMissing(loaded.Path(FileSecret)) && homefile.IsMissing(loaded.Path(FileStore))
+	onlyConfig := err == nil && homefile.IsMissing(loaded.Path(FileSecret)) &&
+		homefile.IsMissing(loaded.Path(FileStore))
 	if errors.Is(err, fs.ErrNotExist) || onlyConfig {
 		if err := createHome(dir); err != nil {
 			return nil, err

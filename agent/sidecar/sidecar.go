@@ -264,8 +264,9 @@ func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	}
 	if err != nil {
 		return govern.Decision{
-			Verdict:   effect.Deny,
-			Reason:    "bizra blocked this call because it can't be evaluated. Tell the user: " + record.ExplainFault(err),
+			Verdict: effect.Deny,
+			Reason: "bizra blocked this call because it can't be evaluated. Tell the user: " +
+				record.ExplainFault(err),
 			Retryable: isOutage(err),
 		}
 	}

@@ -101,5 +101,5 @@ func (tx *Tx) setState(name string, value any) {
 	tx.exec("INSERT INTO state VALUES (?1, ?2) ON CONFLICT DO UPDATE SET value = ?2", name, asJSON(value))
 }
 
-// Origin identifies the file. If the store is deleted, a new one has another origin, and uses the same numbers again.
-func (tx *Tx) Origin() string { return tx.readState("origin").text(0) }
+// StoreID identifies the file. If the store is deleted, a new one has another origin, and uses the same numbers again.
+func (tx *Tx) StoreID() string { return tx.readState("origin").text(0) }

@@ -23,7 +23,7 @@ func TestBundle_AddArguments(t *testing.T) {
 
 	prompt := attachment.Attachment{Text: `{"prompt":"a memory"}`}
 	asked := s.call(effect.ModelTool, nil, "input", must(prompt.Digest()).Fields())
-	s.seal = s.Seal()
+	s.unsigned = s.Seal()
 
 	output := attachment.Attachment{Text: "an output"}
 	for name, c := range map[string]struct {

@@ -51,7 +51,7 @@ type shop struct {
 	forger   *forger
 	bot, fay *fsmtest.Sender
 	sessions int
-	seal     *entry.Seal
+	unsigned *entry.UnsignedCheckpoint
 }
 
 // payment is an approved refund that has run.
@@ -119,13 +119,13 @@ func (s *shop) pay(text, arguments string, disclosed bool) *payment {
 
 // bundle returns the bundle of an entry with those of two others, where 0 stands for none.
 func (s *shop) bundle(index, approval, result int64, attachments ...attachment.Attachment) *certificate.Bundle {
-	b := s.Bundle(s.seal, index, "")
+	b := s.Bundle(s.unsigned, index, "")
 	b.Attachments = attachments
 	if approval != 0 {
-		b.Approval = &s.Bundle(s.seal, approval, "").Entry
+		b.Approval = &s.Bundle(s.unsigned, approval, "").Entry
 	}
 	if result != 0 {
-		b.Result = &s.Bundle(s.seal, result, "").Entry
+		b.Result = &s.Bundle(s.unsigned, result, "").Entry
 	}
 	return b
 }
@@ -142,7 +142,7 @@ func (s *shop) addValidCase(name string, b *certificate.Bundle, want provenCall)
 func (s *shop) rewriteLedger(b *certificate.Bundle, change func(ledger []*entry.Entry)) *certificate.Bundle {
 	view := s.View()
 	var ledger []*entry.Entry
-	for index := range s.seal.Size {
+	for index := range s.unsigned.Size {
 		ledger = append(ledger, must(view.Entry(index)))
 	}
 	change(ledger)
@@ -161,12 +161,12 @@ func (s *shop) rewriteLedger(b *certificate.Bundle, change func(ledger []*entry.
 	for _, in := range []*certificate.Included{&b.Entry, b.Approval, b.Result} {
 		if in != nil {
 			in.Data = ledger[in.Index].AppendCanonical(nil)
-			in.Path = must(tlog.ProveRecord(s.seal.Size, in.Index, hashes))
+			in.Path = must(tlog.ProveRecord(s.unsigned.Size, in.Index, hashes))
 		}
 	}
 
-	point := s.seal.Checkpoint()
-	point.Root = must(tlog.TreeHash(s.seal.Size, hashes))
+	point := s.unsigned.Checkpoint()
+	point.Root = must(tlog.TreeHash(s.unsigned.Size, hashes))
 	b.Certificate = testregion.Certify(s.forger.t, s.Fed, point)
 	return b
 }
@@ -186,7 +186,7 @@ func (f *forger) addApprovedCallCases() {
 	paid := s.pay(requestFor(refund900), refund900, true)
 	ended := s.submitNextStep(paid.ran, "terminated", "previous", "done")
 	other := s.pay(requestFor(refund900), refund900, true)
-	s.seal = s.Seal()
+	s.unsigned = s.Seal()
 
 	ran, granted := paid.ran.Index, paid.granted.Index
 	whole := func() *certificate.Bundle { return s.bundle(ran, granted, ended.Index, paid.input, paid.request) }
@@ -220,7 +220,7 @@ func (f *forger) addApprovedCallCases() {
 	// Region b has the same agents and the same call, at the same index.
 	abroad := f.newShop("b")
 	abroad.pay(requestFor(refund900), refund900, true)
-	abroad.seal = abroad.Seal()
+	abroad.unsigned = abroad.Seal()
 	mixed := whole()
 	mixed.Approval = abroad.bundle(ran, granted, 0).Approval
 	f.add("an approval from the ledger of another region", "approval", s.Fed, mixed)
@@ -295,7 +295,7 @@ func (f *forger) addLyingAgentCases() {
 	rule := map[string]any{"region": "a", "agent_id": "bot", "call": id, "rule": "mail"}
 	standing := s.Accept(s.Enroll("ada", "shop", "support").Sign(action.ApprovalGrant, rule, ""))
 	mailed := s.call("mail", nil, "input", map[string]any{"to": "bob"}, "approval", id)
-	s.seal = s.Seal()
+	s.unsigned = s.Seal()
 
 	with := func(paid *payment, attachments ...attachment.Attachment) *certificate.Bundle {
 		return s.bundle(paid.ran.Index, paid.granted.Index, 0, attachments...)
@@ -354,13 +354,13 @@ func (f *forger) addResultCases() {
 	branch := s.Accept(s.bot.Sign(action.SessionBranch, map[string]any{"session": forked.Session, "name": "b"}, forked.Head))
 	onBranch := s.submitNextStep(branch, "terminated", "previous", "done")
 	denied := s.submitNextStep(forked, "computing", "previous", "done", "tool", "refund")
-	s.seal = s.Seal()
+	s.unsigned = s.Seal()
 
 	for _, e := range endings {
 		s.addValidCase(e.name, s.bundle(e.call.Index, 0, e.end.Index), ended(e.want))
 	}
 	s.addValidCase("a call that was recorded with its result", s.bundle(afterwards.call.Index, 0, 0), ended("done"))
-	s.addValidCase("a call without a later step", s.Bundle(s.seal, 0, open.Session), ended("not reported"))
+	s.addValidCase("a call without a later step", s.Bundle(s.unsigned, 0, open.Session), ended("not reported"))
 	s.addValidCase("a call without a later step, and without the state", s.bundle(open.Index, 0, 0), ended("not included"))
 	s.addValidCase("a call that says blocked, without its result", s.bundle(endings[len(endings)-1].call.Index, 0, 0),
 		ended("not included"))
@@ -384,7 +384,7 @@ func (f *forger) addResultCases() {
 		s.rewriteLedger(s.bundle(failed.call.Index, 0, failed.end.Index), func(l []*entry.Entry) { forgeSignature(l[failed.end.Index]) }))
 
 	hidden := s.bundle(failed.call.Index, 0, 0)
-	hidden.State = s.Bundle(s.seal, 0, open.Session).State
+	hidden.State = s.Bundle(s.unsigned, 0, open.Session).State
 	f.add("the state of another session in place of a result", "state", s.Fed, hidden)
 
 	if slices.ContainsFunc(endings, func(e ending) bool { return !e.end.Accepted() }) || !denied.HasEntry {
@@ -401,7 +401,7 @@ func (f *forger) addAnchoredCallCases() {
 	s := &shop{Region: r, forger: f, bot: r.Enroll("bot", "shop"), fay: r.Enroll("fay", "fay", "finance")}
 	paid := s.pay(requestFor(refund900), refund900, true)
 	ended := s.submitNextStep(paid.ran, "terminated", "previous", "done")
-	s.seal = s.Seal()
+	s.unsigned = s.Seal()
 
 	through := testregion.Anchor(f.t, parent, child, s.bundle(paid.ran.Index, paid.granted.Index, ended.Index, paid.input))
 	f.add("an approved call in a child", "", parent, through)

@@ -173,7 +173,7 @@ func (f *forger) addSignedNoteCases() {
 		{"a checkpoint of another generation", "certificate", "test/a/2"},
 	} {
 		named := must(checkpoint.ParseBody([]byte(body)))
-		named.Origin = c[2]
+		named.OriginLine = c[2]
 		b.Certificate = f.sign(fed, fed.Document, named)
 		f.add(c[0], c[1], fed, b)
 	}
@@ -382,7 +382,7 @@ func (f *forger) addVotedDocument(
 
 	b := f.newStepBundle(first, firstDocument(was), a)
 	c := must(checkpoint.ParseUnverified(b.Certificate))
-	c.Origin = next.Origin("a")
+	c.OriginLine = next.OriginLine("a")
 	c.Document = next.Version
 	c.DocumentDigest = vote.Digest
 	b.Certificate = f.sign(first, next, c)

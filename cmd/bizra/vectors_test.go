@@ -304,9 +304,9 @@ func (f *forger) addStateAndAttachmentCases() {
 	first := r.Seal()
 	stale := r.Bundle(first, 0, "s1")
 	r.Accept(alice.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))
-	seal := r.Seal()
+	unsigned := r.Seal()
 	withAttachments := func(index int64, attachments ...attachment.Attachment) *certificate.Bundle {
-		b := r.Bundle(seal, index, "")
+		b := r.Bundle(unsigned, index, "")
 		b.Attachments = attachments
 		return b
 	}
@@ -320,10 +320,10 @@ func (f *forger) addStateAndAttachmentCases() {
 	f.add("a text of another entropy than signed", "attachments", fed, withAttachments(duller.Index, text))
 	f.add("a text beside an entry without a proof", "attachments", fed, withAttachments(0, text))
 
-	f.add("a state", "", fed, r.Bundle(seal, 0, "s1"))
+	f.add("a state", "", fed, r.Bundle(unsigned, 0, "s1"))
 	stale.Attachments = []attachment.Attachment{text}
 	f.add("a state and a text", "", fed, stale)
-	b := r.Bundle(seal, 0, "s1")
+	b := r.Bundle(unsigned, 0, "s1")
 	b.State.Record = stale.State.Record
 	f.add("the record of an earlier step", "state", fed, b)
 	b.Entry = withAttachments(opened.Index).Entry

@@ -83,8 +83,8 @@ func (f *forger) addTreeShapeCases() {
 	child := fsmtest.NewChild("c1", 1, fsmtest.OpenRegistration)
 	r := testregion.New(f.t, child.Federation, "a")
 	r.Session("alice", "s1")
-	seal := r.Seal()
-	b = testregion.Anchor(f.t, world, child, r.Bundle(seal, 0, "s1"))
+	unsigned := r.Seal()
+	b = testregion.Anchor(f.t, world, child, r.Bundle(unsigned, 0, "s1"))
 	f.addTree("a state in a leaf of one region", world, b, "test/a > c1 > c1/a", 0, false)
 	_, newer := r.Session("bob", "s2")
 	b.State, b.Entry = nil, r.Bundle(r.Seal(), newer.Index, "").Entry

@@ -148,8 +148,8 @@ func (c *cluster) importMirrors() (verify func()) {
 	others := c.fed.Document.RegionNames()[1:]
 	for _, name := range others {
 		origin := c.regions[name]
-		seal := origin.Seal()
-		origin.Apply(fsm.EncodeCertify(seal.Number, testregion.Certify(c.t, c.fed, seal.Checkpoint())))
+		unsigned := origin.Seal()
+		origin.Apply(fsm.EncodeCertify(unsigned.Number, testregion.Certify(c.t, c.fed, unsigned.Checkpoint())))
 		ledgers[name] = testregion.NewImportedMirror(c.t, name, origin.Machine)
 	}
 
@@ -173,7 +173,7 @@ func (c *cluster) vote(region string, of ledger.View, size int64) attestation.Re
 	doc := c.fed.Document
 	root, err1 := of.Root(size)
 	note, err2 := checkpoint.Sign(&checkpoint.Checkpoint{
-		Origin: doc.Origin("b"), Size: size, Root: root, TimeMillis: testregion.GenesisMillis,
+		OriginLine: doc.OriginLine("b"), Size: size, Root: root, TimeMillis: testregion.GenesisMillis,
 		Document: doc.Version, DocumentDigest: doc.Digest(),
 	}, c.fed.LogKeys["b"])
 	if err1 != nil || err2 != nil {

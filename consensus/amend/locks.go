@@ -382,7 +382,7 @@ func (l Ledgers) selectLock(
 
 	// Use one view for all comparisons, because a mirror can be rebuilt from another fork at any time.
 	err := l.Read(origin, func(mirror *fsm.View) error {
-		sealed, err := sealedSize(mirror, change.doc.Origin(origin))
+		sealed, err := sealedSize(mirror, change.doc.OriginLine(origin))
 		if err != nil {
 			return err
 		}
@@ -442,11 +442,11 @@ func lockByCertificate(
 // sealedSize returns the size of the latest checkpoint in mirror. It returns 0 if there is none, or if it is from
 // before a recovery of that region, which changes the ledger's name, originLine.
 func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
-	seal, err := mirror.LastSeal()
-	if err != nil || seal == nil || seal.Origin != originLine {
+	unsigned, err := mirror.LastCheckpoint()
+	if err != nil || unsigned == nil || unsigned.OriginLine != originLine {
 		return 0, err
 	}
-	return seal.Size, nil
+	return unsigned.Size, nil
 }
 
 // largestLock returns the largest among lock and the locks that the regions have reported for it. A report counts only

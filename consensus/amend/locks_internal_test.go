@@ -140,11 +140,11 @@ func TestHandover_ReliesOnOneEarlierHandover(t *testing.T) {
 
 func TestLockByCertificate_NeedsActiveVersion(t *testing.T) {
 	origin := testregion.New(t, fsmtest.New(4, 1), "b")
-	seal := origin.Seal()
-	origin.Apply(fsm.EncodeCertify(seal.Number, origin.Certify(seal)))
+	unsigned := origin.Seal()
+	origin.Apply(fsm.EncodeCertify(unsigned.Number, origin.Certify(unsigned)))
 
 	got, ok := lockByCertificate(origin.View(), origin.Document(), checkpoint.TreeHead{})
-	if want := checkpoint.HeadOf(seal.Checkpoint()); !ok || got != want {
+	if want := checkpoint.HeadOf(unsigned.Checkpoint()); !ok || got != want {
 		t.Errorf("under the certificate's version, the lock is %v (%t), want %v", got, ok, want)
 	}
 
@@ -157,12 +157,12 @@ func TestLockByCertificate_NeedsActiveVersion(t *testing.T) {
 func TestLockByCertificate_RejectsBadSignature(t *testing.T) {
 	for _, isForged := range []bool{false, true} {
 		origin := testregion.New(t, fsmtest.New(4, 1), "b")
-		seal := origin.Seal()
-		note := origin.Certify(seal)
+		unsigned := origin.Seal()
+		note := origin.Certify(unsigned)
 		if isForged {
 			copy(note[len(note)-20:], "AAAAAAAA") // in the last cosignature
 		}
-		origin.Apply(fsm.EncodeCertify(seal.Number, note))
+		origin.Apply(fsm.EncodeCertify(unsigned.Number, note))
 
 		got, ok := lockByCertificate(origin.View(), origin.Document(), checkpoint.TreeHead{})
 		if ok == isForged || (got.Size == 0) != isForged {
@@ -358,8 +358,8 @@ func TestSelectLocks_IgnoresReportsForNewGeneration(t *testing.T) {
 
 func TestSealedSize_IgnoresOtherGeneration(t *testing.T) {
 	mirror := testregion.New(t, fsmtest.New(4, 1), "b")
-	seal := mirror.Seal()
-	for origin, want := range map[string]int64{seal.Origin: seal.Size, seal.Origin + "/2": 0} {
+	unsigned := mirror.Seal()
+	for origin, want := range map[string]int64{unsigned.OriginLine: unsigned.Size, unsigned.OriginLine + "/2": 0} {
 		if got, err := sealedSize(mirror.View(), origin); err != nil || got != want {
 			t.Errorf("sealedSize(%q) = %d, %v; want %d", origin, got, err, want)
 		}

@@ -154,9 +154,9 @@ func TestHandover_KeepsHonestOriginPendingOnlyWhileMirrorLags(t *testing.T) {
 	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
 }
 
-// TestHandover_IncludesOwnSealOfOrigin: the initial region of a federation signs its first certificates alone, so no
+// TestHandover_IncludesOwnCheckpointOfOrigin: the initial region of a federation signs its first certificates alone, so no
 // other region has a lock on them.
-func TestHandover_IncludesOwnSealOfOrigin(t *testing.T) {
+func TestHandover_IncludesOwnCheckpointOfOrigin(t *testing.T) {
 	c := newCluster(t, 4)
 	c.growOrigin(10)
 	sealed := checkpoint.HeadOf(c.regions["b"].Seal().Checkpoint())

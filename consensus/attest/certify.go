@@ -15,12 +15,12 @@ import (
 // loadCertified reads this region's latest applied certificate, and drops the checkpoint in flight if it covers that.
 // The region's checkpoints are numbered from 0.
 func (m *Machine) loadCertified(v *fsm.View) error {
-	certified, err := v.Attestation().CertifiedSealCount()
-	if err != nil || certified <= m.own.certifiedSeals {
+	certified, err := v.Attestation().CertifiedCheckpointCount()
+	if err != nil || certified <= m.own.certifiedCheckpoints {
 		return err
 	}
 
-	s, err := v.SealAt(certified - 1)
+	s, err := v.CheckpointAt(certified - 1)
 	if err != nil {
 		return err
 	}
@@ -28,27 +28,27 @@ func (m *Machine) loadCertified(v *fsm.View) error {
 		return err
 	}
 
-	m.own.certifiedSeals = certified
+	m.own.certifiedCheckpoints = certified
 	m.own.certifiedSize = s.Size
-	if m.own.inFlight != nil && m.own.inFlight.sealNumber < certified {
+	if m.own.inFlight != nil && m.own.inFlight.number < certified {
 		m.own.inFlight = nil
 	}
 	return nil
 }
 
-// signLatestSeal signs the latest checkpoint on which a majority of the voters agrees, unless it is already certified.
-// The result becomes the checkpoint in flight. Every voter signs it, but only the leader publishes it.
-func (m *Machine) signLatestSeal() error {
+// signLatestCheckpoint signs the latest checkpoint on which a majority of the voters agrees, unless it is already
+// certified. The result becomes the checkpoint in flight. Every voter signs it, but only the leader publishes it.
+func (m *Machine) signLatestCheckpoint() error {
 	var signed *ownCheckpoint
 	err := m.readOwnState(func(v *fsm.View) (err error) {
 		if err := m.loadAppliedState(v); err != nil {
 			return err
 		}
 
-		number := min(m.own.agreedSeals, v.Seals()) - 1
-		isSigned := m.own.inFlight != nil && m.own.inFlight.sealNumber == number
-		if number >= m.own.certifiedSeals && !isSigned {
-			signed, err = m.signSeal(v, number)
+		number := min(m.own.agreedCheckpoints, v.CheckpointCount()) - 1
+		isSigned := m.own.inFlight != nil && m.own.inFlight.number == number
+		if number >= m.own.certifiedCheckpoints && !isSigned {
+			signed, err = m.signCheckpoint(v, number)
 		}
 		return err
 	})
@@ -61,11 +61,11 @@ func (m *Machine) signLatestSeal() error {
 	return m.publishCheckpoint()
 }
 
-// signSeal signs one of this region's checkpoints. It returns nil if the checkpoint was made under another federation
-// document, whose keys this node doesn't have. It also returns nil if the signature is not ready; the next tick then
-// retries.
-func (m *Machine) signSeal(v *fsm.View, number int64) (*ownCheckpoint, error) {
-	s, err := v.SealAt(number)
+// signCheckpoint signs one of this region's checkpoints. It returns nil if the checkpoint was made under another
+// federation document, whose keys this node doesn't have. It also returns nil if the signature is not ready; the next
+// tick then retries.
+func (m *Machine) signCheckpoint(v *fsm.View, number int64) (*ownCheckpoint, error) {
+	s, err := v.CheckpointAt(number)
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func (m *Machine) proposeCertificate(cert []byte) {
 	own := m.own.inFlight
 	m.own.certificateProposal = proposal{own.Size, m.now}
 	m.emit(Propose{
-		Command:   fsm.EncodeCertify(own.sealNumber, cert),
+		Command:   fsm.EncodeCertify(own.number, cert),
 		Statement: attestation.KindCertificate,
 		Origin:    m.cfg.Region,
 		Size:      own.Size,
@@ -178,8 +178,8 @@ func (m *Machine) handleAppliedCertificate(res *attestation.Result) error {
 	}
 
 	// The state can be ahead of the events, so an earlier event may have loaded this certificate already.
-	if m.own.certifiedSeals > m.own.reportedSeals {
-		m.own.reportedSeals = m.own.certifiedSeals
+	if m.own.certifiedCheckpoints > m.own.reportedCheckpoints {
+		m.own.reportedCheckpoints = m.own.certifiedCheckpoints
 		m.emit(NewCertificate{Origin: m.cfg.Region, Size: m.own.certifiedSize, Note: m.own.certificate})
 	}
 	if !res.Accepted() {
@@ -222,7 +222,7 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	// It is not for the checkpoint in flight, so compare with the checkpoints that Raft has applied.
 	var contradicts bool
 	err := m.readOwnState(func(v *fsm.View) (err error) {
-		contradicts, err = contradictsSeals(v, stmt.Checkpoint)
+		contradicts, err = contradictsOwnCheckpoints(v, stmt.Checkpoint)
 		return err
 	})
 	if err == nil && contradicts {
@@ -231,26 +231,26 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	return contradicts, err
 }
 
-// contradictsSeals reports whether the applied state proves that c is not one of this region's checkpoints. It compares
-// c with the checkpoint that the state has recorded for that size. It returns false if the state cannot tell, for
-// example because this voter has not reached that size.
-func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
-	number, err := v.SealFrom(c.Size)
+// contradictsOwnCheckpoints reports whether the applied state proves that c is not one of this region's checkpoints. It
+// compares c with the checkpoint that the state has recorded for that size. It returns false if the state cannot tell,
+// for example because this voter has not reached that size.
+func contradictsOwnCheckpoints(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
+	number, err := v.CheckpointFrom(c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
 		match, err := compareWithView(v, c) // hashes are kept longer than checkpoints
 		return match == matchConflict, err
 	}
-	if err != nil || number == v.Seals() {
+	if err != nil || number == v.CheckpointCount() {
 		return false, err // not applied yet
 	}
 
-	seal, err := v.SealAt(number)
+	unsigned, err := v.CheckpointAt(number)
 
 	// A missing checkpoint proves nothing: a region that was recovered from a read replica has only some of its earlier
 	// checkpoints. For the others, only the root can be compared.
-	if err == nil && seal.Size != c.Size {
+	if err == nil && unsigned.Size != c.Size {
 		match, err := compareWithView(v, c)
 		return match == matchConflict, err
 	}
-	return err == nil && !bytes.Equal(seal.Body(), c.Body()), err
+	return err == nil && !bytes.Equal(unsigned.Body(), c.Body()), err
 }

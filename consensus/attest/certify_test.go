@@ -12,7 +12,7 @@ import (
 
 // A region that was recovered from a read replica lacks some of its earlier checkpoints, but may get their
 // certificates.
-func TestOwnCertificate_WithoutSealIsComparedByRoot(t *testing.T) {
+func TestOwnCertificate_WithoutCheckpointIsComparedByRoot(t *testing.T) {
 	tests := []struct {
 		name       string
 		sameRoot   bool
@@ -78,9 +78,9 @@ func TestOwnCertificate_FollowerLearnsFromGossipBeforeRaft(t *testing.T) {
 	}
 }
 
-// TestOwnCertificate_CoversSealsOfPreviousDocument: the next certificate covers the checkpoints that waited under the
+// TestOwnCertificate_CoversCheckpointsOfPreviousDocument: the next certificate covers the checkpoints that waited under the
 // previous document.
-func TestOwnCertificate_CoversSealsOfPreviousDocument(t *testing.T) {
+func TestOwnCertificate_CoversCheckpointsOfPreviousDocument(t *testing.T) {
 	w := newWorld(t, 1, 1)
 	z, a := w.regions["a"], w.nodes["a-1"]
 	z.appendAndSeal(w, 1)

@@ -175,7 +175,7 @@ func (d *dialogue) seal(args []string) {
 	}
 	z.log = append(z.log, fsm.EncodeSeal())
 	z.applyAll()
-	d.w.logEvent("%s has %d seals of %d entries", z.name, z.nodes[0].sealCount(), z.nodes[0].state.Size())
+	d.w.logEvent("%s has %d seals of %d entries", z.name, z.nodes[0].checkpointCount(), z.nodes[0].state.Size())
 }
 
 // sync [REGION…] appends one entry and a seal to each region.
@@ -301,7 +301,7 @@ func (d *dialogue) lie(args []string) {
 	z, fork := d.lookupRegion(args[0])
 	src := z.servedLedger(d.w, fork)
 	size := int64(d.intOrDefault(argValue(args, "size"), 0))
-	for _, s := range src.seals {
+	for _, s := range src.checkpoints {
 		if s.Size != size && !slices.Contains(args, "unsealed") {
 			continue
 		}
@@ -458,7 +458,7 @@ func (d *dialogue) oldVote(args []string) {
 	z, _ := d.lookupRegion(args[0])
 	origin, _ := d.lookupRegion(args[1])
 	src := origin.servedLedger(d.w, "")
-	note := d.w.notes[string(src.seals[len(src.seals)-1].Body())]
+	note := d.w.notes[string(src.checkpoints[len(src.checkpoints)-1].Body())]
 	z.proposed = append(z.proposed, fsm.EncodeVote(args[1], d.w.fed.Document.Version-1, note, nil))
 }
 

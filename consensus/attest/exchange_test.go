@@ -187,7 +187,7 @@ func TestExchange_DeliversCertificateAgainAfterRestart(t *testing.T) {
 func TestExchange_DeliversEvidenceUnderLoad(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	w.runUnderLoad(2, losesNothing)
-	sealed := w.regions["d"].servedLedger(w, "").seals[0].Checkpoint()
+	sealed := w.regions["d"].servedLedger(w, "").checkpoints[0].Checkpoint()
 	w.nodes["a-1"].receiveCheckpoint(withOtherRoot(sealed))
 
 	w.runUnderLoad(3, func(p packet) bool { return strings.HasPrefix(w.describe(p.data), "evidence") })
@@ -343,15 +343,15 @@ func TestExchange_IsNotPostponedByReplayedCosignatures(t *testing.T) {
 func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 	check.E2E(t)
 
-	for _, seals := range []int{1, fsm.UncertifiedSealsMax} {
+	for _, checkpoints := range []int{1, fsm.UncertifiedCheckpointsMax} {
 		w := newWorld(t, 4, 3)
 		z := w.regions["a"]
-		for range seals {
+		for range checkpoints {
 			z.appendAndSeal(w, 1)
 		}
 
 		toOtherRegion := func(p packet) bool { return w.nodes[p.to].region != z }
-		for range 2 * seals { // only a-1 communicates with the other regions
+		for range 2 * checkpoints { // only a-1 communicates with the other regions
 			w.deliver(func(p packet) bool { return toOtherRegion(p) || p.to == "a-1" })
 			for _, n := range w.allNodes() {
 				n.syncMirror("a")
@@ -375,7 +375,7 @@ func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 		w.elect(w.nodes["a-2"])
 		for range 120 { // two minutes
 			z.appendEntries(w, 1)
-			if seals == fsm.UncertifiedSealsMax { // otherwise the region is idle
+			if checkpoints == fsm.UncertifiedCheckpointsMax { // otherwise the region is idle
 				z.log = append(z.log, fsm.EncodeSeal())
 			}
 
@@ -393,9 +393,9 @@ func TestExchange_ReturnsCertificateThatOriginLost(t *testing.T) {
 			w.runExchanges()
 		}
 
-		if st := w.nodes["a-2"].machine.Status(); st.Certified < int64(seals) {
+		if st := w.nodes["a-2"].machine.Status(); st.Certified < int64(checkpoints) {
 			t.Errorf("%d seals waited: two minutes later %d are attested and %d wait; the last that was said:\n%s",
-				seals, st.Certified, st.Waiting, lastLines(w.transcript.String(), 12))
+				checkpoints, st.Certified, st.Waiting, lastLines(w.transcript.String(), 12))
 		}
 	}
 }
@@ -421,7 +421,7 @@ func TestRequest_LeavesExcessEvidenceForNextExchange(t *testing.T) {
 	a, b := w.nodes["a-1"], w.nodes["b-1"]
 	for _, accused := range w.regionNames()[2:] {
 		w.regions[accused].appendAndSeal(w, 1)
-		sealed := w.regions[accused].servedLedger(w, "").seals[0].Checkpoint()
+		sealed := w.regions[accused].servedLedger(w, "").checkpoints[0].Checkpoint()
 		a.receiveCheckpoint(sealed)
 		a.receiveCheckpoint(withOtherRoot(sealed))
 	}

@@ -13,9 +13,9 @@ import (
 // sealNextCheckpoint makes region a append two entries and seal them. It returns the checkpoint.
 func (w *world) sealNextCheckpoint() *checkpoint.Checkpoint {
 	w.regions["a"].appendAndSeal(w, 2)
-	seal, err := fsm.Query(w.nodes["a-1"].state, (*fsm.View).LastSeal)
+	unsigned, err := fsm.Query(w.nodes["a-1"].state, (*fsm.View).LastCheckpoint)
 	w.mustSucceed(err)
-	return seal.Checkpoint()
+	return unsigned.Checkpoint()
 }
 
 // runVotingRounds runs ten rounds. In each, all nodes apply their logs, update their mirror of origin and receive all

@@ -11,7 +11,8 @@ import (
 
 // Keys is a [RegionSigner] that signs with the region's log key and cosign key.
 type Keys struct {
-	// Region returns the region's name, followed by /<generation> if it has one, as in [federation.Document.Origin].
+	// Region returns the region's name, followed by /<generation> if it has one, as in
+	// [federation.Document.OriginLine].
 	Region func() string
 	// Open returns the keys that the region has in a version of the federation document. It is called for each
 	// signature, since a document can give the region new keys.
@@ -62,7 +63,7 @@ func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 	// it.
 	region, _, _ := strings.Cut(k.Region(), "/")
 	refusal := certificate.SignedRefusal{
-		Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
+		Region: region, OriginLine: c.OriginLine, Document: c.Document, Size: c.Size,
 		BodyDigest: certificate.BodyDigest(c.Body()), Code: r.Code, Detail: sanitizeDetail(r.Detail),
 	}
 	return refusal.Sign(cosign)

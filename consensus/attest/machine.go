@@ -78,9 +78,9 @@ type Counts struct {
 
 // ownState tracks the certification of this region's own ledger.
 type ownState struct {
-	agreedSeals             int64          // checkpoints below this number may be signed
-	certifiedSeals          int64          // checkpoints below this number are certified, or covered by a certificate
-	reportedSeals           int64          // certifiedSeals at the start, or at the last [NewCertificate] from Raft
+	agreedCheckpoints       int64          // checkpoints below this number may be signed
+	certifiedCheckpoints    int64          // checkpoints below this number are certified, or covered by a certificate
+	reportedCheckpoints     int64          // its value at the start, or at the last [NewCertificate] from Raft
 	certifiedSize           int64          // entries covered by the latest applied certificate
 	certificate             []byte         // the latest applied certificate
 	receivedCertificateSize int64          // entries covered by the latest received, unapplied certificate
@@ -93,7 +93,7 @@ type ownState struct {
 // ownCheckpoint is a checkpoint of this region that is signed but not certified yet.
 type ownCheckpoint struct {
 	signedCheckpoint
-	sealNumber int64
+	number int64
 }
 
 // proposal records the latest Raft proposal of one kind, so that it is not repeated before [RetryMillis] have passed.
@@ -195,7 +195,7 @@ func New(cfg Config, nowMillis int64) (*Machine, error) {
 	if err := m.readOwnState(m.loadAppliedState); err != nil {
 		return nil, err
 	}
-	m.own.reportedSeals = m.own.certifiedSeals
+	m.own.reportedCheckpoints = m.own.certifiedCheckpoints
 	return m, nil
 }
 
@@ -335,8 +335,8 @@ func (m *Machine) handleEvent(ev Event) error {
 		return m.handleLeadershipChange(ev.Leading)
 	case Agreed:
 		// A majority of the voters computed the same checkpoints up to this one.
-		m.own.agreedSeals = max(m.own.agreedSeals, ev.Number+1)
-		return m.signLatestSeal()
+		m.own.agreedCheckpoints = max(m.own.agreedCheckpoints, ev.Number+1)
+		return m.signLatestCheckpoint()
 	case Awaited:
 		m.own.awaitedSize = max(m.own.awaitedSize, ev.Size)
 		return nil
@@ -438,8 +438,8 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 		return nil
 	}
 
-	// leading stays false until signLatestSeal has returned. Otherwise, that call would publish a new checkpoint, and
-	// this function would publish it again.
+	// leading stays false until signLatestCheckpoint has returned. Otherwise, that call would publish a new checkpoint,
+	// and this function would publish it again.
 	m.leading = false
 
 	// Forget the retry timers, so that a new leader acts immediately. Also forget the other regions'
@@ -458,7 +458,7 @@ func (m *Machine) handleLeadershipChange(leading bool) error {
 	}
 
 	// A Raft snapshot may have changed the applied state without any [Applied] event. This loads it too.
-	if err := m.signLatestSeal(); err != nil {
+	if err := m.signLatestCheckpoint(); err != nil {
 		return err
 	}
 	m.leading = true

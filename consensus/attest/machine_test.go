@@ -91,7 +91,7 @@ func TestMachine_FollowerOnlyResponds(t *testing.T) {
 	b := w.nodes["b-3"]
 	b.crash()
 	b.start()
-	request := w.newRequest("a", w.checkpointMessage(z.servedLedger(w, "").seals[0].Checkpoint()))
+	request := w.newRequest("a", w.checkpointMessage(z.servedLedger(w, "").checkpoints[0].Checkpoint()))
 	b.callers["a"] = w.nodes["a-1"]
 	b.step(attest.Requested{Region: "a", Exchange: request})
 	w.wantEvents("b-3 > a-1: cosignature by b", 1)
@@ -102,7 +102,7 @@ func TestMachine_RaisesOneAlarmPerRefusal(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, a := w.regions["a"], w.nodes["a-1"]
 	z.appendAndSeal(w, 1)
-	c := z.servedLedger(w, "").seals[0].Checkpoint()
+	c := z.servedLedger(w, "").checkpoints[0].Checkpoint()
 	keys := attest.NewKeys("b", w.fed.LogKeys["b"], w.fed.Cosign["b"])
 	for i := range 10 {
 		data, err := keys.Refuse(attest.Refusal{
@@ -153,7 +153,7 @@ func TestMachine_DoesNotBlameMirrorForSignerError(t *testing.T) {
 	w.mustSucceed(err)
 	_, err = m.Step(w.now, attest.Leading{Leading: true})
 	w.mustSucceed(err)
-	bad := *z.servedLedger(w, "").seals[0].Checkpoint()
+	bad := *z.servedLedger(w, "").checkpoints[0].Checkpoint()
 	bad.State[0]++
 	if _, err := m.Step(w.now, attest.Received{Data: w.checkpointMessage(&bad)}); !errors.Is(err, errLostKey) {
 		t.Errorf("error %v", err)

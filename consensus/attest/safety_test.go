@@ -93,7 +93,7 @@ func (c *randomWorld) applySome(z *testRegion) {
 		}
 	}
 	for _, n := range up {
-		n.reportAgreedSeals()
+		n.reportAgreedCheckpoints()
 	}
 }
 
@@ -229,7 +229,7 @@ func (c *randomWorld) conflictingCosignatures() (found []string) {
 				continue
 			}
 			for _, other := range byRegion[region] {
-				if other.Origin == at.Origin && !c.world.areConsistent(other, at) {
+				if other.OriginLine == at.OriginLine && !c.world.areConsistent(other, at) {
 					found = append(found, fmt.Sprintf("%s signed %s at %d and at %d",
 						region, at.Region(), other.Size, at.Size))
 				}
@@ -250,9 +250,9 @@ func (c *randomWorld) mustBeAttested() {
 		}
 		for _, n := range c.regions[name].nodes {
 			st := n.machine.Status()
-			if seals := n.sealCount(); st.Certified != seals || seals < 1 {
+			if checkpoints := n.checkpointCount(); st.Certified != checkpoints || checkpoints < 1 {
 				c.t.Fatalf("after the network healed %s has %d of its %d seals attested:\n%s",
-					n.id, st.Certified, seals, c.transcript.String())
+					n.id, st.Certified, checkpoints, c.transcript.String())
 			}
 		}
 	}

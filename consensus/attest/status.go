@@ -30,13 +30,13 @@ type RegionStatus struct {
 func (m *Machine) Status() MachineStatus {
 	st := MachineStatus{
 		Leading:            m.leading,
-		Certified:          m.own.certifiedSeals,
+		Certified:          m.own.certifiedCheckpoints,
 		Size:               m.own.certifiedSize,
 		Counts:             m.counts,
 		CosignaturesNeeded: m.cosignaturesNeeded,
 	}
 	if m.own.inFlight != nil {
-		st.Waiting = int(m.own.inFlight.sealNumber + 1 - m.own.certifiedSeals)
+		st.Waiting = int(m.own.inFlight.number + 1 - m.own.certifiedCheckpoints)
 	}
 
 	for _, name := range m.regionNames {

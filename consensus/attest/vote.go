@@ -64,10 +64,10 @@ func (r *regionState) hasCheckpoint(n signedCheckpoint) bool {
 }
 
 // dropSettled drops the pending checkpoints of r that need no vote anymore, because this region has voted for one at
-// least as large, or a certificate covers them. Of the others, only the largest [fsm.UncertifiedSealsMax] stay.
+// least as large, or a certificate covers them. Of the others, only the largest [fsm.UncertifiedCheckpointsMax] stay.
 func (r *regionState) dropSettled() {
 	r.dropPendingBelow(max(r.lastVotedSize(), r.certified.Size) + 1)
-	r.pendingCheckpoints = r.pendingCheckpoints[max(0, len(r.pendingCheckpoints)-fsm.UncertifiedSealsMax):]
+	r.pendingCheckpoints = r.pendingCheckpoints[max(0, len(r.pendingCheckpoints)-fsm.UncertifiedCheckpointsMax):]
 }
 
 func (r *regionState) dropPendingBelow(size int64) {
@@ -220,12 +220,12 @@ func (m *Machine) maybeAdvanceLock(origin *regionState, mirror *fsm.View) error 
 		return nil
 	}
 
-	seal, _, err := mirror.LatestCertificate()
-	if err != nil || seal == nil || seal.Size <= origin.lock.Size {
+	unsigned, _, err := mirror.LatestCertificate()
+	if err != nil || unsigned == nil || unsigned.Size <= origin.lock.Size {
 		return err
 	}
 
-	move := attestation.LockMove{Origin: origin.name, To: checkpoint.HeadOf(seal.Checkpoint())}
+	move := attestation.LockMove{Origin: origin.name, To: checkpoint.HeadOf(unsigned.Checkpoint())}
 	move.Proof, err = mirror.ProveConsistent(origin.lock, move.To)
 	if fsm.IsUnproven(err) {
 		return nil // the mirror does not contain the lock; the next checkpoint is refused for that, with an alarm
@@ -291,7 +291,7 @@ func (m *Machine) voteOnCheckpoint(origin *regionState, mirror *fsm.View, next s
 // findReplayedCheckpoint returns the checkpoint that a mirror has computed at a size, or nil if it has none there.
 func findReplayedCheckpoint(mirror *fsm.View, size int64) (*checkpoint.Checkpoint, error) {
 	// The latest checkpoint usually decides, which saves a search of all of them.
-	last, err := mirror.LastSeal()
+	last, err := mirror.LastCheckpoint()
 	if err != nil || last == nil || last.Size < size {
 		return nil, err
 	}
@@ -299,16 +299,16 @@ func findReplayedCheckpoint(mirror *fsm.View, size int64) (*checkpoint.Checkpoin
 		return last.Checkpoint(), nil
 	}
 
-	number, err := mirror.SealFrom(size)
+	number, err := mirror.CheckpointFrom(size)
 	if err != nil {
 		return nil, err
 	}
 
-	seal, err := mirror.SealAt(number)
-	if err != nil || seal.Size != size {
+	unsigned, err := mirror.CheckpointAt(number)
+	if err != nil || unsigned.Size != size {
 		return nil, err
 	}
-	return seal.Checkpoint(), nil
+	return unsigned.Checkpoint(), nil
 }
 
 // refusedUnsealed is the refusal code for a signed checkpoint whose size the mirror has passed without computing one
@@ -489,7 +489,7 @@ func (m *Machine) publishCosignature(r *regionState) error {
 // retrySigning retries the signatures for which the signer returned [ErrUnsigned]: this region's own checkpoint and, on
 // the leader, the cosignatures that are still needed.
 func (m *Machine) retrySigning() error {
-	if err := m.signLatestSeal(); err != nil {
+	if err := m.signLatestCheckpoint(); err != nil {
 		return err
 	}
 

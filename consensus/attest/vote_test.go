@@ -359,15 +359,15 @@ func TestReceiveCheckpoint_BoundsFlood(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
 	z.appendAndSeal(w, 1)
-	c := *z.servedLedger(w, "").seals[0].Checkpoint()
+	c := *z.servedLedger(w, "").checkpoints[0].Checkpoint()
 	for i := range int64(2000) {
 		far := c
 		far.Size, far.Root = 1000+i, [32]byte{byte(i), byte(i >> 8)}
 		b.step(attest.Received{Data: w.checkpointMessage(&far)})
 	}
 
-	if got := w.regionStatus(b, "a").Waiting; got != fsm.UncertifiedSealsMax {
-		t.Errorf("%d checkpoints are kept, want %d", got, fsm.UncertifiedSealsMax)
+	if got := w.regionStatus(b, "a").Waiting; got != fsm.UncertifiedCheckpointsMax {
+		t.Errorf("%d checkpoints are kept, want %d", got, fsm.UncertifiedCheckpointsMax)
 	}
 }
 
@@ -375,7 +375,7 @@ func TestReceiveCheckpoint_BoundsFlood(t *testing.T) {
 func TestReceiveCheckpoint_KeepsLatestDespiteReplays(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	var sealed []*checkpoint.Checkpoint
-	for range 2 * fsm.UncertifiedSealsMax {
+	for range 2 * fsm.UncertifiedCheckpointsMax {
 		sealed = append(sealed, w.sealNextCheckpoint())
 		w.nodes["a-1"].receiveCertificate(sealed[len(sealed)-1])
 		w.regions["a"].commit()
@@ -414,8 +414,8 @@ func TestVote_IsRateLimited(t *testing.T) {
 	z, b := w.regions["a"], w.nodes["b-1"]
 	w.createFork(z, "fast", 1)
 	b.followFork(z, "fast")
-	run := func(seals int) {
-		for range seals {
+	run := func(checkpoints int) {
+		for range checkpoints {
 			w.growFork(z, "fast", 1)
 			w.publishCheckpoint(z, w.sealFork(z, "fast").Checkpoint())
 			w.deliver(func(p packet) bool { return p.to == "b-1" })
@@ -452,7 +452,7 @@ func TestRefusal_IsRateLimited(t *testing.T) {
 	z, b := w.regions["a"], w.nodes["b-1"]
 	z.appendAndSeal(w, 20)
 	b.syncMirror("a")
-	c := *z.servedLedger(w, "").seals[0].Checkpoint()
+	c := *z.servedLedger(w, "").checkpoints[0].Checkpoint()
 	w.inFlight = nil
 	bad := func(size int64) {
 		bad := c
@@ -509,7 +509,7 @@ func TestVote_SkipsCheckpointBelowHandedOverLock(t *testing.T) {
 	origin := w.regions["a"]
 	origin.appendAndSeal(w, 1)
 	origin.appendAndSeal(w, 1)
-	second, err := fsm.Query(origin.nodes[0].state, (*fsm.View).LastSeal)
+	second, err := fsm.Query(origin.nodes[0].state, (*fsm.View).LastCheckpoint)
 	w.mustSucceed(err)
 	moves := []attestation.LockMove{{Origin: "a", To: checkpoint.HeadOf(second.Checkpoint())}}
 	for _, z := range w.regions {
@@ -581,7 +581,7 @@ func TestVote_ResumesAfterPruningIfLockHasHashes(t *testing.T) {
 			w.pruneEverywhere(origin)
 			w.mustSucceed(offline.Mirror("a", func(v *fsm.View) error {
 				_, err := v.Ledger().Root(lock)
-				if first, _ := v.FirstSeal(); first == 0 || (err != nil) != (days == testregion.HashDays) {
+				if first, _ := v.FirstCheckpoint(); first == 0 || (err != nil) != (days == testregion.HashDays) {
 					t.Fatalf("the test does not test: seals begin at %d, and the lock's root gives %v", first, err)
 				}
 				return nil
@@ -656,7 +656,7 @@ func (w *world) pruneEverywhere(origin *node) {
 	}
 }
 
-func TestVote_ImportedMirrorStartsAtVerifiedSeal(t *testing.T) {
+func TestVote_ImportedMirrorStartsAtVerifiedCheckpoint(t *testing.T) {
 	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited), 1)
 	origin := w.nodes["a-1"]
 	voter := w.nodes["d-1"]
@@ -698,11 +698,11 @@ func TestVote_ImportedMirrorStartsAtVerifiedSeal(t *testing.T) {
 }
 
 // The backlog is full and d is down. A faulty peer has omitted the last checkpoint from the mirror of b.
-func TestVote_ResumesAfterMirrorMissedLastSealOfBacklog(t *testing.T) {
+func TestVote_ResumesAfterMirrorMissedLastCheckpointOfBacklog(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	w.nodes["d-1"].crash()
 	origin, b := w.regions["a"], w.nodes["b-1"]
-	for range fsm.UncertifiedSealsMax {
+	for range fsm.UncertifiedCheckpointsMax {
 		w.sealNextCheckpoint()
 	}
 	origin.appendAndSeal(w, 1) // withheld
@@ -711,11 +711,11 @@ func TestVote_ResumesAfterMirrorMissedLastSealOfBacklog(t *testing.T) {
 	// Only the mirror of b is fed by hand, with all checkpoints but that one.
 	feed := func() {
 		served := origin.servedLedger(w, "")
-		seals := slices.Delete(slices.Clone(served.seals), fsm.UncertifiedSealsMax-1, fsm.UncertifiedSealsMax)
-		_, err := replayInto(b.mirrors["a"].state, &ledgerSource{entries: served.entries, seals: seals}, w.now)
+		checkpoints := slices.Delete(slices.Clone(served.checkpoints), fsm.UncertifiedCheckpointsMax-1, fsm.UncertifiedCheckpointsMax)
+		_, err := replayInto(b.mirrors["a"].state, &ledgerSource{entries: served.entries, checkpoints: checkpoints}, w.now)
 		w.mustSucceed(err)
-		for _, seal := range seals {
-			w.replayed["b "+string(seal.Body())] = true
+		for _, unsigned := range checkpoints {
+			w.replayed["b "+string(unsigned.Body())] = true
 		}
 		b.step(attest.Executed{Origin: "a"})
 	}

@@ -169,7 +169,7 @@ func Open(data []byte, doc *federation.Document) (*Statement, error) {
 		stmt.Refusal, err = certificate.OpenRefusal(msg.Payload, doc)
 		if err == nil {
 			stmt.Region = stmt.Refusal.Region
-			stmt.Origin = checkpoint.RegionOf(stmt.Refusal.Origin)
+			stmt.Origin = checkpoint.RegionOf(stmt.Refusal.OriginLine)
 		}
 	default:
 		err = stmt.openEvidence(doc)
@@ -212,10 +212,10 @@ func (s *Statement) openCheckpoint(doc *federation.Document) error {
 
 	origin, known := doc.Region(c.Region())
 	if !known {
-		return fmt.Errorf("%w: checkpoint for %q, which is not in the federation document", ErrMessage, c.Origin)
+		return fmt.Errorf("%w: checkpoint for %q, which is not in the federation document", ErrMessage, c.OriginLine)
 	}
 
-	s.Checkpoint, err = checkpoint.Open(s.Note, c.Origin, origin.LogKey)
+	s.Checkpoint, err = checkpoint.Open(s.Note, c.OriginLine, origin.LogKey)
 	return err
 }
 
@@ -232,7 +232,7 @@ func (s *Statement) openCosignature(doc *federation.Document) error {
 		return err
 	}
 	if _, known := doc.Region(c.Region()); !known {
-		return fmt.Errorf("%w: cosignature for %q, which is not in the federation document", ErrMessage, c.Origin)
+		return fmt.Errorf("%w: cosignature for %q, which is not in the federation document", ErrMessage, c.OriginLine)
 	}
 	if _, err := certificate.CheckCosignature(payload.Body, payload.Line, doc, payload.Region); err != nil {
 		return err
@@ -263,7 +263,7 @@ func (s *Statement) openEvidence(doc *federation.Document) error {
 	if err != nil {
 		return err
 	}
-	if err := e.Check(doc.Origin(payload.Origin), origin.LogKey); err != nil {
+	if err := e.Check(doc.OriginLine(payload.Origin), origin.LogKey); err != nil {
 		return err
 	}
 

@@ -21,7 +21,7 @@ func validMessages(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byt
 	tb.Helper()
 	doc := fed.Document
 	c := &checkpoint.Checkpoint{
-		Origin: doc.Name + "/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: startMillis,
+		OriginLine: doc.Name + "/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: startMillis,
 		Document: doc.Version, DocumentDigest: doc.Digest(),
 	}
 	other := *c
@@ -37,7 +37,7 @@ func validMessages(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byt
 
 	cert, err3 := certificate.Assemble(note, lines, doc)
 	refusal, err4 := (&certificate.SignedRefusal{
-		Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
+		Region: "b", OriginLine: c.OriginLine, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "x",
 	}).Sign(fed.Cosign["b"])
 	evidence, err5 := checkpoint.Contradiction(note, conflictingNote).Marshal()
@@ -141,7 +141,7 @@ func TestDecodeMessage_EnforcesLimits(t *testing.T) {
 // TestDecodeMessage_AcceptsLargestMessages: the limits leave room for the longest names and the most regions.
 func TestDecodeMessage_AcceptsLargestMessages(t *testing.T) {
 	long := strings.Repeat("n", 63)
-	body := (&checkpoint.Checkpoint{Origin: long + "/" + long, Size: 1 << 40, TimeMillis: 1 << 53, Document: 1 << 53}).Body()
+	body := (&checkpoint.Checkpoint{OriginLine: long + "/" + long, Size: 1 << 40, TimeMillis: 1 << 53, Document: 1 << 53}).Body()
 	e := &checkpoint.Evidence{
 		First: make([]byte, checkpoint.NoteBytesMax), Second: make([]byte, checkpoint.NoteBytesMax), Root: tlog.Hash{1},
 		Proof: make(tlog.TreeProof, checkpoint.ProofHashesMax),

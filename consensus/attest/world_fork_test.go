@@ -20,9 +20,9 @@ func (w *world) createFork(z *testRegion, name string, at int64) {
 	w.mustSucceed(err)
 	w.t.Cleanup(func() { _ = m.Close() })
 	prefix := &ledgerSource{entries: honest.entries[:at]}
-	for _, s := range honest.seals {
+	for _, s := range honest.checkpoints {
 		if s.Size <= at {
-			prefix.seals = append(prefix.seals, s)
+			prefix.checkpoints = append(prefix.checkpoints, s)
 		}
 	}
 
@@ -30,8 +30,8 @@ func (w *world) createFork(z *testRegion, name string, at int64) {
 	w.mustSucceed(err)
 	f := sourceOf(w, m)
 	z.forks[name] = f
-	if n := len(prefix.seals); n > 0 {
-		f.apply(w, w.fed.Certify(prefix.seals[n-1]))
+	if n := len(prefix.checkpoints); n > 0 {
+		f.apply(w, w.fed.Certify(prefix.checkpoints[n-1]))
 	}
 }
 
@@ -50,10 +50,10 @@ func (s *ledgerSource) apply(w *world, data []byte) fsm.Result {
 
 // sealFork seals a fork. It also certifies the checkpoint, so that the limit on uncertified checkpoints is never
 // reached.
-func (w *world) sealFork(z *testRegion, name string) *entry.Seal {
+func (w *world) sealFork(z *testRegion, name string) *entry.UnsignedCheckpoint {
 	w.t.Helper()
 	f := z.forks[name]
-	s := f.apply(w, fsm.EncodeSeal()).Seal
+	s := f.apply(w, fsm.EncodeSeal()).Checkpoint
 	if s == nil {
 		w.t.Fatalf("fork %s of %s has nothing to seal", name, z.name)
 	}
@@ -83,7 +83,7 @@ func (s *ledgerSource) root(w *world, size int64) (root [32]byte) {
 
 // createForgedFork makes a fork that is correctly hashed and sealed, but that no honest region could have made. change
 // forges its last entry.
-func (w *world) createForgedFork(z *testRegion, name string, entries int64, change func(entry string) string) *entry.Seal {
+func (w *world) createForgedFork(z *testRegion, name string, entries int64, change func(entry string) string) *entry.UnsignedCheckpoint {
 	w.t.Helper()
 	honest := z.servedLedger(w, "")
 	st := store.NewMemory()
@@ -91,9 +91,9 @@ func (w *world) createForgedFork(z *testRegion, name string, entries int64, chan
 	w.mustSucceed(err)
 	txn := store.NewTxn(st)
 	f := &ledgerSource{forgedStore: st}
-	for _, s := range honest.seals {
+	for _, s := range honest.checkpoints {
 		if s.Size < entries {
-			f.seals = append(f.seals, s)
+			f.checkpoints = append(f.checkpoints, s)
 		}
 	}
 
@@ -113,12 +113,12 @@ func (w *world) createForgedFork(z *testRegion, name string, entries int64, chan
 	w.mustSucceed(st.Commit(txn.Writes()))
 	root, err := log.Root()
 	w.mustSucceed(err)
-	s := *honest.seals[len(honest.seals)-1]
-	s.Number = int64(len(f.seals))
+	s := *honest.checkpoints[len(honest.checkpoints)-1]
+	s.Number = int64(len(f.checkpoints))
 	s.Size = entries
 	s.Root = root
 	s.State = [32]byte{1, 2, 3}
-	f.seals = append(f.seals, &s)
+	f.checkpoints = append(f.checkpoints, &s)
 	z.forks[name] = f
 	return &s
 }

@@ -12,7 +12,7 @@ import (
 // ledgerSource has the entries and checkpoints that a region serves.
 type ledgerSource struct {
 	entries     [][]byte
-	seals       []*entry.Seal
+	checkpoints []*entry.UnsignedCheckpoint
 	state       *fsm.Machine // nil if the entries are forged
 	index       uint64       // Raft index of the last command applied to a fork
 	forgedStore store.Reader // the ledger of forged entries, for roots
@@ -39,10 +39,10 @@ func (s *ledgerSource) refresh(w *world) {
 		s.entries = append(s.entries, added...)
 	}
 
-	for n := int64(len(s.seals)); n < v.Seals(); n++ {
-		seal, err := v.SealAt(n)
+	for n := int64(len(s.checkpoints)); n < v.CheckpointCount(); n++ {
+		unsigned, err := v.CheckpointAt(n)
 		w.mustSucceed(err)
-		s.seals = append(s.seals, seal)
+		s.checkpoints = append(s.checkpoints, unsigned)
 	}
 
 	w.mustSucceed(v.Close())
@@ -60,7 +60,7 @@ func (z *testRegion) servedLedger(w *world, fork string) *ledgerSource {
 
 	var best *fsm.Machine
 	for _, n := range z.nodes {
-		if n.isUp() && (best == nil || n.state.Size() > best.Size() || n.state.Size() == best.Size() && n.sealCount() > 0) {
+		if n.isUp() && (best == nil || n.state.Size() > best.Size() || n.state.Size() == best.Size() && n.checkpointCount() > 0) {
 			best = n.state
 		}
 	}
@@ -91,13 +91,13 @@ func (n *node) syncMirror(origin string) {
 	}
 
 	before := mirror.state.Size()
-	seals, err := replayInto(mirror.state, src, w.now)
-	executed := sourceOf(w, mirror.state).seals
-	for _, s := range executed[len(executed)-seals:] {
+	checkpoints, err := replayInto(mirror.state, src, w.now)
+	executed := sourceOf(w, mirror.state).checkpoints
+	for _, s := range executed[len(executed)-checkpoints:] {
 		w.replayed[n.region.name+" "+string(s.Body())] = true
 	}
 
-	if seals > 0 || mirror.state.Size() > before {
+	if checkpoints > 0 || mirror.state.Size() > before {
 		n.step(attest.Executed{Origin: origin})
 	}
 	if err != nil {
@@ -120,44 +120,44 @@ func (n *node) followFork(z *testRegion, fork string) {
 
 // replayInto replays the entries and checkpoints of src that m lacks, and returns the number of new checkpoints. It
 // stops at an entry that is too far ahead of the clock.
-func replayInto(m *fsm.Machine, src *ledgerSource, now int64) (seals int, err error) {
+func replayInto(m *fsm.Machine, src *ledgerSource, now int64) (checkpoints int, err error) {
 	v, err := m.View()
 	if err != nil {
 		return 0, err
 	}
 
-	next := int(v.Seals())
+	next := int(v.CheckpointCount())
 	if err := v.Close(); err != nil {
 		return 0, err
 	}
 
 	for {
 		to := int64(len(src.entries))
-		if next < len(src.seals) {
-			to = src.seals[next].Size
+		if next < len(src.checkpoints) {
+			to = src.checkpoints[next].Size
 		}
 
 		for m.Size() < to {
 			e, err := entry.Parse(src.entries[m.Size()])
 			if err != nil {
-				return seals, err
+				return checkpoints, err
 			}
 			if e.TimeMillis > now+maxClockAheadMillis {
-				return seals, nil
+				return checkpoints, nil
 			}
 			if err := m.ApplyEntries(src.entries[m.Size() : m.Size()+1]); err != nil {
-				return seals, err
+				return checkpoints, err
 			}
 		}
 
-		if next >= len(src.seals) {
-			return seals, nil
+		if next >= len(src.checkpoints) {
+			return checkpoints, nil
 		}
-		if err := m.ApplySeal(src.seals[next]); err != nil {
-			return seals, err
+		if err := m.ApplyCheckpoint(src.checkpoints[next]); err != nil {
+			return checkpoints, err
 		}
 
 		next++
-		seals++
+		checkpoints++
 	}
 }

@@ -217,7 +217,7 @@ func (n *node) start() {
 		Signer: attest.NewKeys(n.region.name, w.fed.LogKeys[n.region.name], w.fed.Cosign[n.region.name]),
 	}, w.now)
 	w.mustSucceed(err)
-	n.reportAgreedSeals()
+	n.reportAgreedCheckpoints()
 }
 
 func (n *node) crash() {
@@ -387,7 +387,7 @@ func (n *node) apply() {
 		}
 	}
 
-	n.reportAgreedSeals()
+	n.reportAgreedCheckpoints()
 }
 
 func (w *world) logApplied(n *node, a *attestation.Result) {
@@ -402,8 +402,8 @@ func (w *world) logApplied(n *node, a *attestation.Result) {
 	}
 }
 
-// reportAgreedSeals stands in for voters.Seals: once a majority has applied a checkpoint, those voters may sign it.
-func (n *node) reportAgreedSeals() {
+// reportAgreedCheckpoints stands in for voters.CheckpointComparer: once a majority has applied a checkpoint, those voters may sign it.
+func (n *node) reportAgreedCheckpoints() {
 	n.w.t.Helper()
 	if !n.isUp() {
 		return
@@ -411,23 +411,23 @@ func (n *node) reportAgreedSeals() {
 
 	var counts []int64
 	for _, o := range n.region.nodes {
-		counts = append(counts, o.sealCount())
+		counts = append(counts, o.checkpointCount())
 	}
 
 	slices.Sort(counts)
 	majority := counts[(len(counts)-1)/2] // more than half of the voters have at least this many
-	if agreed := min(majority, n.sealCount()) - 1; agreed >= 0 {
+	if agreed := min(majority, n.checkpointCount()) - 1; agreed >= 0 {
 		n.step(attest.Agreed{Number: agreed})
 	}
 }
 
-func (n *node) sealCount() int64 {
+func (n *node) checkpointCount() int64 {
 	if n.state == nil {
 		return 0 // the world is still being set up
 	}
 	v, err := n.state.View()
 	n.w.mustSucceed(err)
-	s := v.Seals()
+	s := v.CheckpointCount()
 	n.w.mustSucceed(v.Close())
 	return s
 }
@@ -462,7 +462,7 @@ func (z *testRegion) applyAll() {
 		}
 	}
 	for _, n := range z.nodes { // the voters that applied first learn only now that a majority has
-		n.reportAgreedSeals()
+		n.reportAgreedCheckpoints()
 	}
 }
 

@@ -18,14 +18,14 @@ func saveCertificate(t testing.TB, fed *fsmtest.Federation) (path string, size i
 	t.Helper()
 	region := testregion.New(t, fed, "a")
 	region.Session("alice", "s1")
-	seal := region.Seal()
+	unsigned := region.Seal()
 
 	cache := NewCertificateCache()
-	cache.Add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: region.Certify(seal)})
+	cache.Add(attest.NewCertificate{Origin: "a", Size: unsigned.Size, Note: region.Certify(unsigned)})
 
 	path = filepath.Join(t.TempDir(), "certificates.json")
 	check.NoError(t, cache.Save(path, "b"))
-	return path, seal.Size
+	return path, unsigned.Size
 }
 
 func TestCertificateCache_LoadsOnlyUnderCurrentKeys(t *testing.T) {

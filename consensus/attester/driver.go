@@ -92,11 +92,11 @@ type Driver struct {
 	status      atomic.Pointer[attest.MachineStatus] // last result of Status
 
 	// The goroutine of run owns the fields below.
-	leading       bool                   // as last reported to the machine
-	agreedSeal    int64                  // latest checkpoint of this region that a majority agrees on, or -1
-	agreedAt      map[int64]time.Time    // when the majority agreed, by number of each uncertified checkpoint
-	links         map[string]*regionLink // by region
-	proposalSlots chan struct{}          // semaphore for proposalsMax
+	leading          bool                   // as last reported to the machine
+	agreedCheckpoint int64                  // latest checkpoint of this region that a majority agrees on, or -1
+	agreedAt         map[int64]time.Time    // when the majority agreed, by number of each uncertified checkpoint
+	links            map[string]*regionLink // by region
+	proposalSlots    chan struct{}          // semaphore for proposalsMax
 }
 
 // New starts a driver, which feeds events to this voter's [attest.Machine] and carries out its outputs. Close ends it.
@@ -106,15 +106,15 @@ func New(cfg Config) (*Driver, error) {
 		inbox: &inbox{
 			wake:          make(chan struct{}, 1),
 			incoming:      make(chan *heldExchange),
-			pendingEvents: pendingEvents{agreedSeal: -1},
+			pendingEvents: pendingEvents{agreedCheckpoint: -1},
 		},
-		machineLock:    make(chan struct{}, 1),
-		publishQueue:   make(chan attest.Publish, publishMax),
-		agreedSeal:     -1,
-		agreedAt:       map[int64]time.Time{},
-		signatureReady: make(chan struct{}, 1),
-		links:          map[string]*regionLink{},
-		proposalSlots:  make(chan struct{}, proposalsMax),
+		machineLock:      make(chan struct{}, 1),
+		publishQueue:     make(chan attest.Publish, publishMax),
+		agreedCheckpoint: -1,
+		agreedAt:         map[int64]time.Time{},
+		signatureReady:   make(chan struct{}, 1),
+		links:            map[string]*regionLink{},
+		proposalSlots:    make(chan struct{}, proposalsMax),
 	}
 
 	driver.ctx, driver.cancel = context.WithCancel(context.Background())
@@ -234,9 +234,9 @@ func (d *Driver) processInbox() error {
 	events := pending.raftResults
 
 	// A majority of the voters has computed the same checkpoint, so the machine may sign it.
-	if pending.agreedSeal > d.agreedSeal {
-		d.recordAgreement(pending.agreedSeal)
-		events = append(events, attest.Agreed{Number: pending.agreedSeal})
+	if pending.agreedCheckpoint > d.agreedCheckpoint {
+		d.recordAgreement(pending.agreedCheckpoint)
+		events = append(events, attest.Agreed{Number: pending.agreedCheckpoint})
 	}
 
 	if pending.awaitedSize > 0 {
@@ -274,8 +274,8 @@ func (d *Driver) restartMachine() error {
 	// The new machine knows neither whether this node leads, nor up to which checkpoint the voters agree, so that it
 	// may sign. syncLeadership reports the former again.
 	d.leading = false
-	if d.agreedSeal >= 0 {
-		return d.stepMachine(attest.Agreed{Number: d.agreedSeal})
+	if d.agreedCheckpoint >= 0 {
+		return d.stepMachine(attest.Agreed{Number: d.agreedCheckpoint})
 	}
 	return nil
 }
@@ -285,18 +285,18 @@ func (d *Driver) restartMachine() error {
 // call it.
 func (d *Driver) recordAgreement(number int64) {
 	now := time.Now()
-	first := d.agreedSeal + 1
+	first := d.agreedCheckpoint + 1
 	if first == 0 {
 		// This is the first agreement since the start. Do not measure the checkpoints that were certified before.
 		first = d.machine.Status().Certified
 	}
-	for n := max(first, number-timedSealsMax+1); n <= number; n++ {
+	for n := max(first, number-timedCheckpointsMax+1); n <= number; n++ {
 		d.agreedAt[n] = now
 	}
-	d.agreedSeal = number
+	d.agreedCheckpoint = number
 }
 
-const timedSealsMax = 64 // checkpoints that one call of recordAgreement adds to Driver.agreedAt
+const timedCheckpointsMax = 64 // checkpoints that one call of recordAgreement adds to Driver.agreedAt
 
 func (d *Driver) wallMillis() int64 { return d.cfg.Wall().UnixMilli() }
 

@@ -150,7 +150,7 @@ func TestExchange_LaterRequestReplacesHeldOne(t *testing.T) {
 	runFederation(t, 4, false, func(t *testing.T, f *testFederation) {
 		from, to := f.regions["b"].leader, f.regions["a"].leader
 		unreachable := &checkpoint.Checkpoint{
-			Origin: f.net.Fed.Document.Origin("b"), Size: 100, Document: 1, DocumentDigest: f.net.Fed.Document.Digest(),
+			OriginLine: f.net.Fed.Document.OriginLine("b"), Size: 100, Document: 1, DocumentDigest: f.net.Fed.Document.Digest(),
 		}
 		note := check.Must(checkpoint.Sign(unreachable, f.net.Fed.LogKeys["b"]))
 		message := attest.Message{Kind: attest.KindCheckpoint, Document: 1, Payload: note}

@@ -24,7 +24,7 @@ func TestDecideRelay_ProtectsRelayLimitOfHonestRegion(t *testing.T) {
 	first := r.Seal()
 	r.Session("bob", "s2")
 	second := r.Seal()
-	statementOf := func(s *entry.Seal) *attest.Statement {
+	statementOf := func(s *entry.UnsignedCheckpoint) *attest.Statement {
 		return &attest.Statement{
 			Kind:       attest.KindCertificate,
 			Region:     "a",
@@ -66,13 +66,13 @@ func TestDecideRelay_ProtectsRelayLimitOfHonestRegion(t *testing.T) {
 
 func TestDecideRelay_RelaysCertificateKnownFromRaftOnce(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
-	seal := r.Seal()
+	unsigned := r.Seal()
 	st := &attest.Statement{
-		Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: seal.Checkpoint(), Note: r.Certify(seal),
+		Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: unsigned.Checkpoint(), Note: r.Certify(unsigned),
 	}
 
 	cache := NewCertificateCache()
-	cache.Add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: st.Note})
+	cache.Add(attest.NewCertificate{Origin: "a", Size: unsigned.Size, Note: st.Note})
 	if first, second := cache.decideRelay(st), cache.decideRelay(st); first.Result != gossip.Accept || second.Result != gossip.Ignore {
 		t.Errorf("validate returned %+v and then %+v, want it to accept the first copy only", first, second)
 	}

@@ -36,13 +36,13 @@ type testRegion struct {
 	federation *testFederation
 	name       string
 
-	mu         sync.Mutex // guards the fields below, and serializes applying
-	log        [][]byte
-	voters     []*voter
-	leader     *voter
-	seals      int64
-	operator   *fsmtest.Sender
-	agentCount int
+	mu          sync.Mutex // guards the fields below, and serializes applying
+	log         [][]byte
+	voters      []*voter
+	leader      *voter
+	checkpoints int64
+	operator    *fsmtest.Sender
+	agentCount  int
 }
 
 // voter is a node with a state machine, mirrors and a driver.
@@ -185,8 +185,8 @@ func (v *voter) start() {
 	defer v.region.mu.Unlock()
 
 	v.driver = d
-	if v.region.seals > 0 {
-		d.Agreed(v.region.seals - 1)
+	if v.region.checkpoints > 0 {
+		d.Agreed(v.region.checkpoints - 1)
 	}
 }
 
@@ -293,8 +293,8 @@ func (z *testRegion) apply() {
 				z.federation.t.Error(err)
 				return
 			}
-			if res[0].Seal != nil {
-				z.seals = res[0].Seal.Number + 1
+			if res[0].Checkpoint != nil {
+				z.checkpoints = res[0].Checkpoint.Number + 1
 			}
 			if v.driver != nil {
 				v.driver.Applied(&res[0])
@@ -315,8 +315,8 @@ func (z *testRegion) appendAndSeal() {
 	_ = z.propose(nil, fsm.EncodeSeal())
 	z.mu.Lock()
 	for _, v := range z.voters {
-		if v.driver != nil && z.seals > 0 {
-			v.driver.Agreed(z.seals - 1)
+		if v.driver != nil && z.checkpoints > 0 {
+			v.driver.Agreed(z.checkpoints - 1)
 		}
 	}
 	z.mu.Unlock()
@@ -356,15 +356,15 @@ func (v *voter) syncMirror(z *testRegion) error {
 
 	return withView(z.voters[0].state, func(source *fsm.View) error {
 		return withView(mirror, func(local *fsm.View) error {
-			for n := local.Seals(); n < source.Seals(); n++ {
-				s, err := source.SealAt(n)
+			for n := local.CheckpointCount(); n < source.CheckpointCount(); n++ {
+				s, err := source.CheckpointAt(n)
 				if err != nil {
 					return err
 				}
 
 				entries, err := source.Ledger().Entries(mirror.Size(), s.Size, 1<<30)
 				if err == nil {
-					err = errors.Join(mirror.ApplyEntries(entries), mirror.ApplySeal(s))
+					err = errors.Join(mirror.ApplyEntries(entries), mirror.ApplyCheckpoint(s))
 				}
 				if err != nil {
 					return err
@@ -400,14 +400,14 @@ func (f *testFederation) waitUntil(limit time.Duration, what string, condition f
 
 // isCertified reports whether all voters of a region know that the given number of its checkpoints is certified. The
 // other regions' leaders, or with gossip all their voters, must know the same of the given number of entries.
-func (z *testRegion) isCertified(seals int64) bool {
+func (z *testRegion) isCertified(checkpoints int64) bool {
 	size := int64(0)
 	for _, v := range z.voters {
 		if v.driver == nil {
 			continue
 		}
 		st := v.driver.Status()
-		if st.Certified < seals {
+		if st.Certified < checkpoints {
 			return false
 		}
 		size = st.Size

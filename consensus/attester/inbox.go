@@ -26,7 +26,7 @@ type inbox struct {
 // pendingEvents is the part of the inbox that [Driver.run] drains at once.
 type pendingEvents struct {
 	raftResults       []attest.Event // Raft results
-	agreedSeal        int64          // latest checkpoint of this region that a majority agrees on, or -1
+	agreedCheckpoint  int64          // latest checkpoint of this region that a majority agrees on, or -1
 	awaitedSize       int64          // the most entries for whose certificate a client waits, or 0
 	mirrorEvents      []attest.Event // at most one Executed and one Diverged per region
 	responded         []*ownExchange // exchanges that have their responses
@@ -40,7 +40,7 @@ func (in *inbox) drain() pendingEvents {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	pending := in.pendingEvents
-	in.pendingEvents = pendingEvents{agreedSeal: -1}
+	in.pendingEvents = pendingEvents{agreedCheckpoint: -1}
 	return pending
 }
 
@@ -107,9 +107,9 @@ func (d *Driver) Restored() {
 }
 
 // Agreed must be called with each newer checkpoint that a majority of this region's voters has computed identically, so
-// that it may be signed. See voters.SealsConfig.OnAgreed.
+// that it may be signed. See voters.ComparerConfig.OnAgreed.
 func (d *Driver) Agreed(number int64) {
-	d.inbox.update(func(w *pendingEvents) { w.agreedSeal = max(w.agreedSeal, number) })
+	d.inbox.update(func(w *pendingEvents) { w.agreedCheckpoint = max(w.agreedCheckpoint, number) })
 }
 
 // Awaited must be called when a client waits for a certificate that covers size entries of this region. The checkpoint

@@ -98,7 +98,7 @@ func (b *lossFixture) serveCertificate(node *testnet.Node, delay time.Duration, 
 func (b *lossFixture) newCertificate(fed *fsmtest.Federation, extraEntries int64) []byte {
 	cp := b.sealedCheckpoint
 	cp.Size += extraEntries
-	cp.Origin = fed.Document.Origin("a")
+	cp.OriginLine = fed.Document.OriginLine("a")
 	cp.Document = fed.Document.Version
 	cp.DocumentDigest = fed.Document.Digest()
 	return testregion.Certify(b.t, fed, &cp)

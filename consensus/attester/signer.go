@@ -23,7 +23,7 @@ func NewSigner(
 	region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (voters.RegionKeys, error),
 ) *attest.Keys {
 	// The signer's name is the first line of the region's checkpoints without the federation: "eu" for "acme/eu".
-	name := func() string { return strings.TrimPrefix(document().Origin(region), document().Name+"/") }
+	name := func() string { return strings.TrimPrefix(document().OriginLine(region), document().Name+"/") }
 	return &attest.Keys{Region: name, Open: func(version int64) (log, cosign pci.Signer, err error) {
 		// Only the keys of the latest version are available. After a restart, the state may name an older one for a
 		// while.

@@ -97,7 +97,7 @@ func classifyStreamError(err error) *peerFault {
 
 // newRequest returns the request for all entries and checkpoints that the replica lacks.
 func (f *Follower) newRequest() *requestBody {
-	req := &requestBody{Region: f.cfg.Region, From: f.pos.size, SealsFrom: max(f.pos.size, f.pos.sealedSize+1)}
+	req := &requestBody{Region: f.cfg.Region, From: f.pos.size, CheckpointsFrom: max(f.pos.size, f.pos.sealedSize+1)}
 	req.PrefersSnapshot = f.prefersSnapshot()
 
 	// A sparse stream omits checkpoints that follow each other closely, and carries certificates.
@@ -196,7 +196,7 @@ func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receive
 	}
 
 	// The replica has caught up by replaying entries, so a partly imported snapshot may no longer be needed.
-	if received.frame.Kind == frameSeal && received.frame.Size == f.pos.size {
+	if received.frame.Kind == frameCheckpoint && received.frame.Size == f.pos.size {
 		f.abandonObsoleteSync()
 	}
 	if f.cfg.afterFrame != nil {
@@ -211,7 +211,7 @@ func (f *Follower) handleFrame(ctx context.Context, p peer.ID, received *receive
 	}
 
 	// Frames are read outside of turns, so another region could keep a core busy with heartbeats.
-	isIdle := received.frame.Kind != frameEntries && received.frame.Kind != frameSeal
+	isIdle := received.frame.Kind != frameEntries && received.frame.Kind != frameCheckpoint
 	if f.cfg.Foreign && isIdle {
 		return f.idleFrames.Wait(ctx)
 	}
@@ -228,7 +228,7 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, received *receiv
 			return err
 		})
 		if advanced {
-			f.cfg.OnAdvance(f.pos.size, received.frame.Kind == frameSeal)
+			f.cfg.OnAdvance(f.pos.size, received.frame.Kind == frameCheckpoint)
 		}
 		if advanced || err == nil {
 			f.history.recordSuccess(p, advanced)
@@ -285,8 +285,8 @@ func (f *Follower) applyFrame(received *receivedFrame) (advanced bool, err error
 		return false, f.receiveDocumentPart(fr)
 	case frameEntries:
 		return f.applyEntries(received)
-	case frameSeal:
-		return f.applySeal(fr.Seal)
+	case frameCheckpoint:
+		return f.applyCheckpoint(fr.Checkpoint)
 	case frameCertificate:
 		return false, f.receiveCertificate(fr.Certificate)
 	case frameHeartbeat:
@@ -363,7 +363,7 @@ func (f *Follower) faultForRefusal(fr *frame) error {
 		return &peerFault{
 			reason: reasonBehind,
 			err: fmt.Errorf("the peer has %d entries and %d checkpoints, but this node has %d and %d: %w",
-				fr.Size, fr.Seals, f.pos.size, f.pos.seals, refusal),
+				fr.Size, fr.CheckpointCount, f.pos.size, f.pos.checkpoints, refusal),
 		}
 	}
 
@@ -493,37 +493,37 @@ func (f *Follower) advancePosition(parsed []*entry.Entry, entries [][]byte) erro
 	return nil
 }
 
-// applySeal checks an unsigned checkpoint from the peer. The replica computes its own, and records it if they match.
-// Otherwise, applySeal returns a fault with a claim, a digest by which the follower counts the peers that sent the same
-// checkpoint.
-func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
+// applyCheckpoint checks an unsigned checkpoint from the peer. The replica computes its own, and records it if they
+// match. Otherwise, applyCheckpoint returns a fault with a claim, a digest by which the follower counts the peers that
+// sent the same checkpoint.
+func (f *Follower) applyCheckpoint(w *wireCheckpoint) (advanced bool, err error) {
 	if w.Size != f.pos.size || w.Size <= f.pos.sealedSize {
 		return false, outOfOrder("checkpoint %d of size %d received at %d entries, with the last checkpoint at %d",
 			w.Number, w.Size, f.pos.size, f.pos.sealedSize)
 	}
 
 	// Each replica numbers its own checkpoints, because it may have only some of the peer's.
-	seal := w.toSeal()
-	seal.Number = f.pos.seals
-	if err := f.cfg.Replica.ApplySeal(seal); err != nil {
+	unsigned := w.decode()
+	unsigned.Number = f.pos.checkpoints
+	if err := f.cfg.Replica.ApplyCheckpoint(unsigned); err != nil {
 		// Rule out a failure of the local store before the peer is blamed.
 		if err := f.checkReplicaHealth(); err != nil {
 			return false, err
 		}
 		if !errors.Is(err, fsm.ErrDiverged) {
-			return false, fmt.Errorf("%w: checkpoint %d: %w", ErrReplica, seal.Number, err)
+			return false, fmt.Errorf("%w: checkpoint %d: %w", ErrReplica, unsigned.Number, err)
 		}
 		return false, &peerFault{
-			reason: reasonEntry, err: fmt.Errorf("checkpoint %d rejected: %w", seal.Number, err), code: RefusedSeal,
-			claim: newClaim("seal "+strconv.FormatInt(seal.Number, 10), seal.Body()),
+			reason: reasonEntry, err: fmt.Errorf("checkpoint %d rejected: %w", unsigned.Number, err),
+			code: RefusedCheckpoint, claim: newClaim("checkpoint "+strconv.FormatInt(unsigned.Number, 10), unsigned.Body()),
 		}
 	}
 
-	f.metrics.seals.Inc()
+	f.metrics.checkpoints.Inc()
 	if err := f.readPosition(); err != nil {
 		return true, err
 	}
 
-	f.cfg.OnExecuted(seal) // the replica has computed the same checkpoint
+	f.cfg.OnExecuted(unsigned) // the replica has computed the same checkpoint
 	return true, nil
 }

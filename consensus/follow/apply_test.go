@@ -39,10 +39,10 @@ func tamperEntries(change func(f *frame)) func(*testing.T, *origin, *frame, io.W
 	}
 }
 
-// tamperSeal returns a tamper function that passes each checkpoint frame to change.
-func tamperSeal(change func(f *frame)) func(*testing.T, *origin, *frame, io.Writer) (bool, bool) {
+// tamperCheckpoint returns a tamper function that passes each checkpoint frame to change.
+func tamperCheckpoint(change func(f *frame)) func(*testing.T, *origin, *frame, io.Writer) (bool, bool) {
 	return func(_ *testing.T, _ *origin, f *frame, _ io.Writer) (bool, bool) {
-		if f.Kind != frameSeal {
+		if f.Kind != frameCheckpoint {
 			return true, false
 		}
 		change(f)
@@ -109,12 +109,12 @@ func streamForgeries() []forgery {
 		{"garbage", reasonMalformed, sendRawBytes(withLengthPrefix(1, 0xff, 0x13, 0x37))},
 		{"a map without end", reasonMalformed, sendRawBytes(withLengthPrefix(1, 0xbf, 0x01, 0x01, 0xff))},
 		{"an array of a billion", reasonMalformed, sendRawBytes(withLengthPrefix(1, 0xa1, 0x07, 0x9a, 0x3b, 0x9a, 0xca, 0x00))},
-		{"a seal of another state", reasonEntry, tamperSeal(func(f *frame) { f.Seal.State[5] ^= 1 })},
-		{"a seal of another root", reasonEntry, tamperSeal(func(f *frame) { f.Seal.Root[5] ^= 1 })},
-		{"a seal of another origin", reasonEntry, tamperSeal(func(f *frame) { f.Seal.Origin = "test/b" })},
-		{"a seal of another time", reasonEntry, tamperSeal(func(f *frame) { f.Seal.TimeMillis++ })},
-		{"a seal with a short hash", reasonMalformed, tamperSeal(func(f *frame) { f.Seal.State = f.Seal.State[:31] })},
-		{"a seal of another size", reasonOrder, tamperSeal(func(f *frame) { f.Seal.Size-- })},
+		{"a seal of another state", reasonEntry, tamperCheckpoint(func(f *frame) { f.Checkpoint.State[5] ^= 1 })},
+		{"a seal of another root", reasonEntry, tamperCheckpoint(func(f *frame) { f.Checkpoint.Root[5] ^= 1 })},
+		{"a seal of another origin", reasonEntry, tamperCheckpoint(func(f *frame) { f.Checkpoint.OriginLine = "test/b" })},
+		{"a seal of another time", reasonEntry, tamperCheckpoint(func(f *frame) { f.Checkpoint.TimeMillis++ })},
+		{"a seal with a short hash", reasonMalformed, tamperCheckpoint(func(f *frame) { f.Checkpoint.State = f.Checkpoint.State[:31] })},
+		{"a seal of another size", reasonOrder, tamperCheckpoint(func(f *frame) { f.Checkpoint.Size-- })},
 		{"entries of another region", reasonEntry, func(t *testing.T, o *origin, f *frame, _ io.Writer) (bool, bool) {
 			if f.Kind != frameEntries {
 				return true, false
@@ -125,12 +125,12 @@ func streamForgeries() []forgery {
 		{
 			"a seal twice under two numbers", reasonOrder,
 			func(_ *testing.T, _ *origin, f *frame, out io.Writer) (bool, bool) {
-				if f.Kind != frameSeal {
+				if f.Kind != frameCheckpoint {
 					return true, false
 				}
 				_ = p2p.WriteMessage(out, FrameBytesMax, f)
-				f.Seal.Number++
-				f.Seals++
+				f.Checkpoint.Number++
+				f.CheckpointCount++
 				return true, true
 			},
 		},
@@ -139,8 +139,8 @@ func streamForgeries() []forgery {
 				return true, false
 			}
 
-			seal := &wireSeal{
-				Origin:         "test/a",
+			unsigned := &wireCheckpoint{
+				OriginLine:     "test/a",
 				Size:           61,
 				Root:           make([]byte, 32),
 				State:          make([]byte, 32),
@@ -148,11 +148,11 @@ func streamForgeries() []forgery {
 			}
 
 			_ = p2p.WriteMessage(out, FrameBytesMax, &frame{
-				Kind:       frameSeal,
-				Size:       f.Size,
-				Seals:      f.Seals,
-				TimeMillis: f.TimeMillis,
-				Seal:       seal,
+				Kind:            frameCheckpoint,
+				Size:            f.Size,
+				CheckpointCount: f.CheckpointCount,
+				TimeMillis:      f.TimeMillis,
+				Checkpoint:      unsigned,
 			})
 
 			return true, true
@@ -341,9 +341,9 @@ func TestFollower_DoesNotBlamePeerForDiskFailure(t *testing.T) {
 	})
 }
 
-// TestFollower_ContinuesWithFewerSeals checks that a read replica that was restored from a backup, and so has only some
+// TestFollower_ContinuesWithFewerCheckpoints checks that a read replica that was restored from a backup, and so has only some
 // of the region's checkpoints, can follow.
-func TestFollower_ContinuesWithFewerSeals(t *testing.T) {
+func TestFollower_ContinuesWithFewerCheckpoints(t *testing.T) {
 	fed := openFed()
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		o := newOrigin(t, fed, "a").grow(50).seal().grow(10).seal().grow(5)
@@ -357,7 +357,7 @@ func TestFollower_ContinuesWithFewerSeals(t *testing.T) {
 		advanceClock(time.Second)
 		o.grow(3).seal().grow(2)
 		advanceClock(time.Minute)
-		if s := r.follower.Status(); s.Size != o.machine.Size() || s.Seals != 1 || s.Refused != "" || !s.Following {
+		if s := r.follower.Status(); s.Size != o.machine.Size() || s.Checkpoints != 1 || s.Refused != "" || !s.Following {
 			t.Errorf("%+v, want %d entries and 1 seal", s, o.machine.Size())
 		}
 		r.cancel()

@@ -125,7 +125,7 @@ func catchUp(b *testing.B, fed *fsmtest.Federation, o *origin) {
 	s := NewMirrors(cfg)
 	for c := s.Of("a"); ; {
 		changed := c.feed.Changed()
-		if seal := c.Status().Seal; seal != nil && seal.Size == o.machine.Size() {
+		if unsigned := c.Status().Checkpoint; unsigned != nil && unsigned.Size == o.machine.Size() {
 			break
 		}
 		<-changed

@@ -85,8 +85,8 @@ func (m *Mirror) resetSilenceLimit() {
 // has reproduced. The caller must hold mu.
 func (m *Mirror) lacksSignedCheckpoint() bool {
 	var sealed int64
-	if m.status.Seal != nil {
-		sealed = m.status.Seal.Size
+	if m.status.Checkpoint != nil {
+		sealed = m.status.Checkpoint.Size
 	}
 	return sealed < m.lastSignedSize
 }
@@ -203,9 +203,9 @@ func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 			return f.checkReproduceDeadline(signed, inDocument)
 		}
 
-		var sameRoot, sameSeal bool
+		var sameRoot, sameCheckpoint bool
 		err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) (err error) {
-			sameRoot, sameSeal, err = compareCheckpoint(v, signed)
+			sameRoot, sameCheckpoint, err = compareCheckpoint(v, signed)
 			return err
 		})
 		if errors.Is(err, merkle.ErrPruned) {
@@ -227,7 +227,7 @@ func (f *Follower) checkSignedCheckpoints(inDocument bool) error {
 		// Stop waiting even if the checkpoint is missing. No peer can add one to entries that the mirror has passed.
 		f.cfg.checkpoints.resolve(signed)
 		f.checkpointOwedSince = time.Time{}
-		if !sameSeal && len(f.peers()) > 1 {
+		if !sameCheckpoint && len(f.peers()) > 1 {
 			return &peerFault{
 				reason: reasonCheckpoint,
 				err: fmt.Errorf("the peer has not sent the checkpoint of size %d that its region signed",
@@ -263,19 +263,19 @@ func (f *Follower) checkReproduceDeadline(signed *checkpoint.Checkpoint, inDocum
 
 // compareCheckpoint reports whether the ledger in v has the root of c at that size, and whether it has also computed a
 // checkpoint equal to c. The ledger must have at least c.Size entries.
-func compareCheckpoint(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameSeal bool, err error) {
+func compareCheckpoint(v *fsm.View, c *checkpoint.Checkpoint) (sameRoot, sameCheckpoint bool, err error) {
 	root, err := v.Ledger().Root(c.Size)
 	if err != nil || root != c.Root {
 		return false, false, err
 	}
 
 	// Find the first checkpoint of at least that size. If there is none, number is the count of checkpoints.
-	number, err := v.SealFrom(c.Size)
-	if err != nil || number == v.Seals() {
+	number, err := v.CheckpointFrom(c.Size)
+	if err != nil || number == v.CheckpointCount() {
 		return true, false, err
 	}
-	seal, err := v.SealAt(number)
-	return true, err == nil && *seal.Checkpoint() == *c, err
+	unsigned, err := v.CheckpointAt(number)
+	return true, err == nil && *unsigned.Checkpoint() == *c, err
 }
 
 // contradictedCheckpoint takes the oldest checkpoint that the followed region has signed and the replica has not

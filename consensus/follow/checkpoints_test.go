@@ -40,7 +40,7 @@ func TestMirror_LeavesPeerThatMissesSignedCheckpoint(t *testing.T) {
 		"a longer forged ledger":  func(o *origin) handler { return handlerFor(o.fork(5).grow(int(o.machine.Size())).server()) },
 		"a trickle":               func(o *origin) handler { return trickleEntries(o, 10) },
 		"no seals": func(o *origin) handler {
-			return relay(handlerFor(o.server()), func(f *frame, _ io.Writer) bool { return f.Kind != frameSeal })
+			return relay(handlerFor(o.server()), func(f *frame, _ io.Writer) bool { return f.Kind != frameCheckpoint })
 		},
 		"an old ledger, and hangs up in time": func(o *origin) handler {
 			old := handlerFor(o.fork(5).server())
@@ -70,14 +70,14 @@ func TestMirror_LeavesPeerThatMissesSignedCheckpoint(t *testing.T) {
 
 				c := s.Of("a")
 				advanceClock(time.Second)
-				if st := c.Status(); st.Peer != "thief1" || st.Seal != nil {
+				if st := c.Status(); st.Peer != "thief1" || st.Checkpoint != nil {
 					t.Fatalf("the mirror does not begin with the thief: %+v", st)
 				}
 
 				c.ExpectCheckpoint(o.lastCheckpoint())
 				advanceClock(3 * reproduceTimeout)
 				wantMirrored(t, o, c)
-				if st := c.Status(); st.Seal == nil || *st.Seal.Checkpoint() != o.lastCheckpoint() || st.Blame != nil {
+				if st := c.Status(); st.Checkpoint == nil || *st.Checkpoint.Checkpoint() != o.lastCheckpoint() || st.Blame != nil {
 					t.Errorf("the mirror has not reproduced the checkpoint: %+v", st)
 				}
 			})
@@ -173,13 +173,13 @@ func TestMirror_ReachesPeersBeyondSilenceLimit(t *testing.T) {
 			mirror.ExpectCheckpoint(o.grow(1).seal().lastCheckpoint())
 			advanceClock(100 * time.Millisecond)
 		}
-		if st := mirror.Status(); st.Seal == nil || st.Seal.Size != o.machine.Size() {
+		if st := mirror.Status(); st.Checkpoint == nil || st.Checkpoint.Size != o.machine.Size() {
 			t.Errorf("the mirror lags while checkpoints keep arriving: %+v", st)
 		}
 	})
 }
 
-func TestMirror_ResetsSilenceLimitAfterSeal(t *testing.T) {
+func TestMirror_ResetsSilenceLimitAfterCheckpoint(t *testing.T) {
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
 		o := newOriginNow(t, fed).grow(5).seal()

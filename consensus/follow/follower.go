@@ -35,10 +35,10 @@ var (
 )
 
 // Replica is the state machine that a [Follower] applies entries to. *fsm.Machine implements it. While the follower
-// runs, nobody else may call ApplyParsed, ApplySeal, OfferDocument or Size.
+// runs, nobody else may call ApplyParsed, ApplyCheckpoint, OfferDocument or Size.
 type Replica interface {
 	ApplyParsed(parsed []*entry.Entry, entries [][]byte) error
-	ApplySeal(s *entry.Seal) error
+	ApplyCheckpoint(s *entry.UnsignedCheckpoint) error
 	OfferDocument(canonical []byte) error
 	// OwnDocumentDigest returns the digest of the document that the replica already has.
 	OwnDocumentDigest() (digest [32]byte, ok bool)
@@ -77,7 +77,7 @@ type Config struct {
 	OnRefused func(*Refusal) error
 	// OnExecuted is called by Run with each checkpoint that the replica has also computed, in order. Its number counts
 	// the replica's own checkpoints.
-	OnExecuted func(*entry.Seal)
+	OnExecuted func(*entry.UnsignedCheckpoint)
 	// OnCertificate, if set, makes the stream sparse; see sparse.go. Run calls it with the certificates that gossip may
 	// not deliver. It must verify them, and an error counts against the peer.
 	OnCertificate func(note []byte) error
@@ -181,10 +181,10 @@ type Follower struct {
 
 // replicaPosition is how far the replica has got.
 type replicaPosition struct {
-	size       int64
-	seals      int64 // number of the next checkpoint
-	sealedSize int64 // size of the last checkpoint; 0 before the first
-	timeMillis int64 // log time of the last entry
+	size        int64
+	checkpoints int64 // number of the next checkpoint
+	sealedSize  int64 // size of the last checkpoint; 0 before the first
+	timeMillis  int64 // log time of the last entry
 }
 
 // New returns a follower. Call Run to start it.
@@ -206,7 +206,7 @@ func New(cfg Config) (*Follower, error) {
 	}
 	f.metrics = newFollowerMetrics(&f.cfg, f.Status)
 	f.status.Size = f.pos.size
-	f.status.Seals = f.pos.seals
+	f.status.Checkpoints = f.pos.checkpoints
 	return f, nil
 }
 
@@ -214,8 +214,10 @@ func New(cfg Config) (*Follower, error) {
 // Its error wraps [ErrReplica].
 func (f *Follower) readPosition() error {
 	err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) error {
-		f.pos = replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}
-		last, err := v.LastSeal()
+		f.pos = replicaPosition{
+			size: f.cfg.Replica.Size(), checkpoints: v.CheckpointCount(), timeMillis: v.LogTimeMillis(),
+		}
+		last, err := v.LastCheckpoint()
 		if last != nil {
 			f.pos.sealedSize = last.Size
 		}
@@ -439,7 +441,7 @@ func (f *Follower) handleOwnClaim(fault *peerFault) error {
 	}
 
 	err := fmt.Errorf("%w: %d of %d voters agree on the data it rejected at entry %d, checkpoint %d: %w",
-		ErrDiverged, agreeing, len(voters), f.pos.size, f.pos.seals, fault.err)
+		ErrDiverged, agreeing, len(voters), f.pos.size, f.pos.checkpoints, fault.err)
 	f.setStatus(func(s *FollowerStatus) { s.Diverged = err.Error() })
 	f.cfg.Logger.Error("stopped following because the replica has diverged; no data was removed. "+
 		"Restart it with an empty data directory", "error", err)

@@ -68,8 +68,8 @@ func (p *faultyPeer) serve(ctx context.Context, s Stream) error {
 				// Do not change the log time. Nobody signs the time of the bootstrap, so only the next checkpoint would
 				// reveal the change.
 				e[f.at%bytes.LastIndex(e, []byte(`"time":`))] ^= p.mask
-			case frameSeal:
-				fr.Seal.State[f.at%32] ^= p.mask
+			case frameCheckpoint:
+				fr.Checkpoint.State[f.at%32] ^= p.mask
 			default:
 				return true
 			}

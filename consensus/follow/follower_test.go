@@ -41,7 +41,7 @@ func TestFollower_CatchesUpThenFollowsLive(t *testing.T) {
 		}
 
 		s := r.follower.Status()
-		if s.Peer != "v1" || !s.Following || s.Size != o.machine.Size() || s.Seals != 3 || s.LagEntries != 0 || s.LagMillis != 0 ||
+		if s.Peer != "v1" || !s.Following || s.Size != o.machine.Size() || s.Checkpoints != 3 || s.LagEntries != 0 || s.LagMillis != 0 ||
 			s.Age != 0 || s.Diverged != "" || s.LastError != "" {
 			t.Fatalf("status: %+v", s)
 		}

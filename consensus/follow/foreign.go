@@ -30,16 +30,16 @@ const (
 
 // Codes of [Refusal].
 const (
-	RefusedSignature = "signature" // an envelope's signature is wrong
-	RefusedTime      = "time"      // log time goes backward
-	RefusedOutcome   = "outcome"   // replay gives a different result
-	RefusedGenesis   = "genesis"   // the region was bootstrapped with a different document
-	RefusedForm      = "form"      // this program can't parse the entry
-	RefusedUnproven  = "unproven"  // hashes for this region's lock, or vouchers for an imported state, are missing
-	RefusedSeal      = "seal"      // replay gives a different root or state
-	RefusedRewritten = "rewritten" // the region's ledger now differs from entries that this region voted for
-	RefusedPanic     = "panic"     // this program has panicked, and the mirror has stopped; see panic.go
-	RefusedSnapshot  = "snapshot"  // the region has pruned, and no current quorum has certified its snapshot
+	RefusedSignature  = "signature" // an envelope's signature is wrong
+	RefusedTime       = "time"      // log time goes backward
+	RefusedOutcome    = "outcome"   // replay gives a different result
+	RefusedGenesis    = "genesis"   // the region was bootstrapped with a different document
+	RefusedForm       = "form"      // this program can't parse the entry
+	RefusedUnproven   = "unproven"  // hashes for this region's lock, or vouchers for an imported state, are missing
+	RefusedCheckpoint = "seal"      // replay gives a different root or state
+	RefusedRewritten  = "rewritten" // the region's ledger now differs from entries that this region voted for
+	RefusedPanic      = "panic"     // this program has panicked, and the mirror has stopped; see panic.go
+	RefusedSnapshot   = "snapshot"  // the region has pruned, and no current quorum has certified its snapshot
 )
 
 // codeUnknownVersion is the code of an entry whose state version this program does not know. That is not the region's
@@ -207,7 +207,8 @@ func (f *Follower) majorityHasPrefix(ctx context.Context, size int64, root tlog.
 func (f *Follower) probePeer(ctx context.Context, p peer.ID, size int64) (*frame, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	s, err := f.sendRequest(ctx, p, &requestBody{Region: f.cfg.Region, From: size, SealsFrom: size, EntriesMax: 1})
+	body := &requestBody{Region: f.cfg.Region, From: size, CheckpointsFrom: size, EntriesMax: 1}
+	s, err := f.sendRequest(ctx, p, body)
 	if err != nil {
 		return nil, err
 	}

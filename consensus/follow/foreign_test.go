@@ -63,7 +63,7 @@ func TestForeignFollower_WaitsForFirstElection(t *testing.T) {
 	})
 }
 
-func TestForeignFollower_ReportsEachSeal(t *testing.T) {
+func TestForeignFollower_ReportsEachCheckpoint(t *testing.T) {
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed, recorder := openFed(), &foreignRecorder{}
 		o := newOriginNow(t, fed).grow(300).seal().grow(40).seal().grow(2)
@@ -74,7 +74,7 @@ func TestForeignFollower_ReportsEachSeal(t *testing.T) {
 		o.grow(1).seal()
 		synctest.Wait()
 		wantSameLedger(t, o, r.replica)
-		if got, want := fmt.Sprint(recorder.executed), fmt.Sprint(sealBodies(o)); got != want || len(recorder.executed) != 3 {
+		if got, want := fmt.Sprint(recorder.executed), fmt.Sprint(checkpointBodies(o)); got != want || len(recorder.executed) != 3 {
 			t.Errorf("executed %s\nwant %s", got, want)
 		}
 		if s := r.follower.Status(); len(recorder.refusals()) != 0 || s.Refused != "" || !s.EarlyUntil.IsZero() || s.Age > time.Second {
@@ -112,11 +112,11 @@ func TestForeignFollower_ReportsAndRetriesByzantineRegion(t *testing.T) {
 		{"another document", RefusedGenesis, 0, func(t *testing.T, f *frame) bool {
 			return editEntry(t, f, 0, func(e *entry.Entry) { e.Outcome.DocumentDigest = strings.Repeat("0", 64) })
 		}},
-		{"another state sealed", RefusedSeal, 61, func(_ *testing.T, f *frame) bool {
-			if f.Kind != frameSeal {
+		{"another state sealed", RefusedCheckpoint, 61, func(_ *testing.T, f *frame) bool {
+			if f.Kind != frameCheckpoint {
 				return false
 			}
-			f.Seal.State[3] ^= 1
+			f.Checkpoint.State[3] ^= 1
 			return true
 		}},
 	} {
@@ -423,13 +423,13 @@ func TestForeignFollower_StopsOnMajorityFork(t *testing.T) {
 }
 
 // If a voter omits or adds checkpoints, that must have no lasting effect.
-func TestForeignFollower_ToleratesOmittedAndExtraSeals(t *testing.T) {
+func TestForeignFollower_ToleratesOmittedAndExtraCheckpoints(t *testing.T) {
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed, recorder := openFed(), &foreignRecorder{}
 		o := newOriginNow(t, fed).grow(50).seal().grow(10)
 		left := 0
 		n.add("v1", relay(handlerFor(o.server()), func(f *frame, _ io.Writer) bool {
-			if f.Kind == frameSeal {
+			if f.Kind == frameCheckpoint {
 				left++
 				return false
 			}
@@ -438,7 +438,7 @@ func TestForeignFollower_ToleratesOmittedAndExtraSeals(t *testing.T) {
 
 		r := startFollower(t, fed, n, recorder.configure)
 		synctest.Wait()
-		if left != 1 || r.replica.Size() != 61 || r.follower.Status().Seals != 0 {
+		if left != 1 || r.replica.Size() != 61 || r.follower.Status().Checkpoints != 0 {
 			t.Fatalf("%d seals were left out; %+v", left, r.follower.Status())
 		}
 
@@ -447,7 +447,7 @@ func TestForeignFollower_ToleratesOmittedAndExtraSeals(t *testing.T) {
 		_ = r.stop()
 		r2 := startFollowerWith(t, r.replica, n, recorder.configure)
 		advanceClock(time.Second)
-		if s := r2.follower.Status(); s.Size != 66 || s.Seals != 1 || s.Refused != "" {
+		if s := r2.follower.Status(); s.Size != 66 || s.Checkpoints != 1 || s.Refused != "" {
 			t.Fatalf("after an honest peer: %+v", s)
 		}
 
@@ -458,7 +458,7 @@ func TestForeignFollower_ToleratesOmittedAndExtraSeals(t *testing.T) {
 		n.add("v3", handlerFor(invented.server()))
 		r2 = startFollowerWith(t, r.replica, n, recorder.configure)
 		advanceClock(time.Minute)
-		if s := r2.follower.Status(); s.Size != 69 || s.Seals != 2 {
+		if s := r2.follower.Status(); s.Size != 69 || s.Checkpoints != 2 {
 			t.Fatalf("with invented seals: %+v", s)
 		}
 
@@ -467,7 +467,7 @@ func TestForeignFollower_ToleratesOmittedAndExtraSeals(t *testing.T) {
 		n.add("v2", handlerFor(o.grow(2).seal().server()))
 		r2 = startFollowerWith(t, r.replica, n, recorder.configure)
 		advanceClock(time.Minute)
-		if s := r2.follower.Status(); s.Size != 71 || s.Seals != 3 || s.Refused != "" || len(recorder.refusals()) != 0 {
+		if s := r2.follower.Status(); s.Size != 71 || s.Checkpoints != 3 || s.Refused != "" || len(recorder.refusals()) != 0 {
 			t.Fatalf("after an honest peer: %+v; refusals %v", s, recorder.refusals())
 		}
 

@@ -67,7 +67,7 @@ func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 	}
 
 	l.found = &sharedFrame{frame: fr}
-	if fr.Kind == frameEntries || fr.Kind == frameSeal {
+	if fr.Kind == frameEntries || fr.Kind == frameCheckpoint {
 		l.found.encoded = bytes.Clone(encoded)
 		slot.Store(l.found)
 	}

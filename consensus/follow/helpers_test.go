@@ -72,7 +72,7 @@ func (o *origin) apply(data []byte) fsm.Result {
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	o.feed.Advance(o.machine.Size(), res[0].Seal != nil)
+	o.feed.Advance(o.machine.Size(), res[0].Checkpoint != nil)
 	return res[0]
 }
 
@@ -108,7 +108,7 @@ func (o *origin) grow(n int) *origin {
 // seal adds a checkpoint at the current size, and certifies it.
 func (o *origin) seal() *origin {
 	o.t.Helper()
-	s := o.apply(fsm.EncodeSeal()).Seal
+	s := o.apply(fsm.EncodeSeal()).Checkpoint
 	if s == nil {
 		o.t.Fatal("nothing to seal")
 	}
@@ -188,14 +188,14 @@ func wantSameLedger(t testing.TB, o *origin, replica *fsm.Machine) {
 	}
 	defer func() { _, _ = v1.Close(), v2.Close() }()
 
-	if o.machine.Size() != replica.Size() || got != want || v1.Seals() != v2.Seals() {
+	if o.machine.Size() != replica.Size() || got != want || v1.CheckpointCount() != v2.CheckpointCount() {
 		t.Fatalf("the replica has %d entries, %d seals and state %x; the origin %d, %d and %x",
-			replica.Size(), v2.Seals(), got, o.machine.Size(), v1.Seals(), want)
+			replica.Size(), v2.CheckpointCount(), got, o.machine.Size(), v1.CheckpointCount(), want)
 	}
 
-	for n := range v1.Seals() {
-		s1, err1 := v1.SealAt(n)
-		s2, err2 := v2.SealAt(n)
+	for n := range v1.CheckpointCount() {
+		s1, err1 := v1.CheckpointAt(n)
+		s2, err2 := v2.CheckpointAt(n)
 		if err := errors.Join(err1, err2); err != nil || string(s1.Body()) != string(s2.Body()) {
 			t.Fatalf("seal %d: %v, %v: %v", n, s1, s2, err)
 		}
@@ -226,9 +226,9 @@ func checkPrefix(o *origin, replica *fsm.Machine) error {
 		return fmt.Errorf("the replica's %d entries are not the origin's: %w", replica.Size(), err)
 	}
 
-	for n := range v2.Seals() {
-		s1, err1 := v1.SealAt(n)
-		s2, err2 := v2.SealAt(n)
+	for n := range v2.CheckpointCount() {
+		s1, err1 := v1.CheckpointAt(n)
+		s2, err2 := v2.CheckpointAt(n)
 		if err := errors.Join(err1, err2); err != nil || string(s1.Body()) != string(s2.Body()) {
 			return fmt.Errorf("seal %d: %v, %v: %w", n, s1, s2, err)
 		}
@@ -370,7 +370,7 @@ func startFollowerWith(t testing.TB, replica *fsm.Machine, n *mesh, change ...fu
 		Logger:       discardLogger(),
 		ParseEntries: ParseEntries,
 		OnAdvance:    func(int64, bool) { r.advances.Add(1) },
-		OnExecuted:   func(*entry.Seal) {},
+		OnExecuted:   func(*entry.UnsignedCheckpoint) {},
 		openStream:   n.open,
 	}
 
@@ -527,14 +527,14 @@ func (o *origin) adopt(change func(*federation.Document)) *origin {
 // lastCheckpoint returns the origin's last checkpoint.
 func (o *origin) lastCheckpoint() checkpoint.Checkpoint {
 	o.t.Helper()
-	seal, err := fsm.Query(o.machine, (*fsm.View).LastSeal)
+	unsigned, err := fsm.Query(o.machine, (*fsm.View).LastCheckpoint)
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	return *seal.Checkpoint()
+	return *unsigned.Checkpoint()
 }
 
-func sealBodies(o *origin) (bodies []string) {
+func checkpointBodies(o *origin) (bodies []string) {
 	o.t.Helper()
 	v, err := o.machine.View()
 	if err != nil {
@@ -542,8 +542,8 @@ func sealBodies(o *origin) (bodies []string) {
 	}
 	defer func() { _ = v.Close() }()
 
-	for n := range v.Seals() {
-		s, err := v.SealAt(n)
+	for n := range v.CheckpointCount() {
+		s, err := v.CheckpointAt(n)
 		if err != nil {
 			o.t.Fatal(err)
 		}
@@ -580,7 +580,7 @@ func (r *foreignRecorder) configure(c *Config) {
 		return nil
 	}
 
-	c.OnExecuted = func(s *entry.Seal) {
+	c.OnExecuted = func(s *entry.UnsignedCheckpoint) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.executed = append(r.executed, string(s.Body()))
@@ -670,7 +670,7 @@ func openTestStream(srv *Server, from, entriesMax int64) (*pipe, chan error) {
 	}()
 
 	if entriesMax >= 0 {
-		_ = writeRequest(near, &requestBody{Region: "a", From: from, SealsFrom: from, EntriesMax: entriesMax})
+		_ = writeRequest(near, &requestBody{Region: "a", From: from, CheckpointsFrom: from, EntriesMax: entriesMax})
 	}
 	return near, done
 }

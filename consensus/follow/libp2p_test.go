@@ -89,7 +89,7 @@ func followRegionOn(t testing.TB, fed *fsmtest.Federation, h host.Host, region s
 		Peers:        func() []peer.ID { return peers },
 		Voters:       func() []peer.ID { return peers },
 		OnAdvance:    func(int64, bool) {},
-		OnExecuted:   func(*entry.Seal) {},
+		OnExecuted:   func(*entry.UnsignedCheckpoint) {},
 		ParseEntries: ParseEntries,
 		Logger:       discardLogger(),
 	})
@@ -106,14 +106,14 @@ func followRegionOn(t testing.TB, fed *fsmtest.Federation, h host.Host, region s
 
 func (r *hostFollower) waitForOrigin(t testing.TB, o *origin) {
 	t.Helper()
-	want, seals := o.machine.Size(), int64(0)
+	want, checkpoints := o.machine.Size(), int64(0)
 	if v, err := o.machine.View(); err == nil {
-		seals = v.Seals()
+		checkpoints = v.CheckpointCount()
 		_ = v.Close()
 	}
-	check.Eventually(t, patience, fmt.Sprintf("the follower has %d entries and %d seals; it has %+v", want, seals, r.follower.Status()), func() bool {
+	check.Eventually(t, patience, fmt.Sprintf("the follower has %d entries and %d seals; it has %+v", want, checkpoints, r.follower.Status()), func() bool {
 		s := r.follower.Status()
-		return s.Size == want && s.Seals == seals
+		return s.Size == want && s.Checkpoints == checkpoints
 	})
 }
 
@@ -329,8 +329,8 @@ func (m *Mirror) waitForOrigin(t testing.TB, o *origin) {
 		return m.Status().Size == o.machine.Size()
 	})
 	check.Eventually(t, patience, "the mirror has the latest seal", func() bool {
-		seal := m.Status().Seal
-		return seal != nil && seal.Size == o.machine.Size()
+		unsigned := m.Status().Checkpoint
+		return unsigned != nil && unsigned.Size == o.machine.Size()
 	})
 	wantMirrored(t, o, m)
 }
@@ -392,7 +392,7 @@ func TestMirrors_OverLibp2p(t *testing.T) {
 	closeMirrors(t, s)
 	s = startMirrorsOnHost(t, fed, mirroring, dir, onRefused, listed.ID())
 	check.Eventually(t, patience, "the mirror is open again", func() bool { return s.Of("a").Status().Open })
-	if st := s.Of("a").Status(); st.Size != o.machine.Size() || st.Seal == nil || st.Rebuilt != 0 {
+	if st := s.Of("a").Status(); st.Size != o.machine.Size() || st.Checkpoint == nil || st.Rebuilt != 0 {
 		t.Fatalf("from its disk it has %+v", st)
 	}
 	closeMirrors(t, s)

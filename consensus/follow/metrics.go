@@ -11,21 +11,21 @@ import (
 func ledgerLabel(region string) prometheus.Labels { return prometheus.Labels{"of": region} }
 
 type serverMetrics struct {
-	streams prometheus.Gauge
-	entries prometheus.Counter
-	bytes   prometheus.Counter
-	seals   prometheus.Counter
-	ended   *prometheus.CounterVec // by reason, of a closed set
+	streams     prometheus.Gauge
+	entries     prometheus.Counter
+	bytes       prometheus.Counter
+	checkpoints prometheus.Counter
+	ended       *prometheus.CounterVec // by reason, of a closed set
 }
 
 func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 	s := instrument.New(cfg.Metrics, "bizra_entries_server", ledgerLabel(cfg.Region))
 	return &serverMetrics{
-		streams: s.Gauge("streams", "Number of followers currently being served."),
-		entries: s.Counter("entries_total", "Entries sent to followers."),
-		bytes:   s.Counter("bytes_total", "Bytes of entries sent to followers."),
-		seals:   s.Counter("seals_total", "Checkpoints sent to followers."),
-		ended:   s.Counters("ended_total", "Streams closed, by reason.", "reason"),
+		streams:     s.Gauge("streams", "Number of followers currently being served."),
+		entries:     s.Counter("entries_total", "Entries sent to followers."),
+		bytes:       s.Counter("bytes_total", "Bytes of entries sent to followers."),
+		checkpoints: s.Counter("seals_total", "Checkpoints sent to followers."),
+		ended:       s.Counters("ended_total", "Streams closed, by reason.", "reason"),
 	}
 }
 
@@ -33,19 +33,19 @@ func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 func (m *serverMetrics) recordSent(f *frame) {
 	m.entries.Add(float64(len(f.Entries)))
 	m.bytes.Add(float64(entryBytes(f.Entries)))
-	if f.Seal != nil {
-		m.seals.Inc()
+	if f.Checkpoint != nil {
+		m.checkpoints.Inc()
 	}
 }
 
 type followerMetrics struct {
 	*instrument.Set
-	entries   prometheus.Counter
-	bytes     prometheus.Counter
-	seals     prometheus.Counter
-	peersLeft *prometheus.CounterVec // by reason, of a closed set
-	early     prometheus.Counter
-	refused   *prometheus.CounterVec // by code, of a closed set
+	entries     prometheus.Counter
+	bytes       prometheus.Counter
+	checkpoints prometheus.Counter
+	peersLeft   *prometheus.CounterVec // by reason, of a closed set
+	early       prometheus.Counter
+	refused     *prometheus.CounterVec // by code, of a closed set
 }
 
 func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetrics {
@@ -74,7 +74,8 @@ func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetr
 		Set:     set,
 		entries: set.Counter("entries_total", "Entries received from peers and replayed."),
 		bytes:   set.Counter("bytes_total", "Bytes of entries received from peers."),
-		seals:   set.Counter("seals_total", "Checkpoints received from peers that matched the replica's checkpoints."),
+		checkpoints: set.Counter("seals_total",
+			"Checkpoints received from peers that matched the replica's checkpoints."),
 		peersLeft: set.Counters("peers_left_total", "Number of times the follower disconnected a peer, by reason.",
 			"reason"),
 		early: set.Counter("early_total", "Number of times an entry from another region was delayed because its "+

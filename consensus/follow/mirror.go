@@ -76,15 +76,15 @@ type Mirror struct {
 // MirrorStatus describes a mirror.
 type MirrorStatus struct {
 	FollowerStatus
-	Region  string
-	Created time.Time // when this process began to mirror the region
-	Open    bool
-	Standby bool        // it is updated periodically instead of following its region; see [Mirrors.SetStandby]
-	Paused  string      // why it may not grow for now; see [MirrorsConfig.Pause]
-	Error   string      // why it is not open, or was last closed
-	Rebuilt int         // how many times it was discarded since the start
-	Seal    *entry.Seal // the latest; nil before the first
-	Blame   *Refusal    // what most nodes of the region send although replay rejects it; may be nil
+	Region     string
+	Created    time.Time // when this process began to mirror the region
+	Open       bool
+	Standby    bool                      // see [Mirrors.SetStandby]
+	Paused     string                    // why it may not grow for now; see [MirrorsConfig.Pause]
+	Error      string                    // why it is not open, or was last closed
+	Rebuilt    int                       // how many times it was discarded since the start
+	Checkpoint *entry.UnsignedCheckpoint // the latest; nil before the first
+	Blame      *Refusal                  // what most nodes of the region send although replay rejects it; may be nil
 	// Unverified is the state for which the mirror or its next snapshot lacks vouchers, or the zero value.
 	Unverified checkpoint.StateID
 }
@@ -330,7 +330,7 @@ func (m *Mirror) followerConfig(replica MirrorReplica) Config {
 		afterFrame:         m.certificateRecorder(replica),
 		Peers:              m.peers,
 		OnAdvance:          func(size int64, sealed bool) { m.handleAdvance(replica, size, sealed) },
-		OnExecuted:         m.handleSeal,
+		OnExecuted:         m.handleCheckpoint,
 		avoidFor:           cfg.avoidFor,
 		Wall:               cfg.Wall,
 		ParseEntries:       cfg.ParseEntries,
@@ -461,7 +461,7 @@ func (m *Mirror) openReplica(ctx context.Context) (MirrorReplica, error) {
 		m.rebuilt.Inc()
 		m.setStatus(func(st *MirrorStatus) {
 			st.Rebuilt++
-			st.Seal = nil
+			st.Checkpoint = nil
 			st.Blame = nil
 		})
 	}
@@ -522,12 +522,12 @@ func (m *Mirror) attachReplica(replica MirrorReplica, f *Follower, stop context.
 
 	// Read the last checkpoint that the replica has computed. After an error, last is nil, and the follower will report
 	// the error.
-	last, _ := fsm.Query(replica, (*fsm.View).LastSeal)
+	last, _ := fsm.Query(replica, (*fsm.View).LastCheckpoint)
 	m.mu.Lock()
 	m.follower = f
 	m.stopFollowing = stop
 	m.status.Open = true
-	m.status.Seal = last
+	m.status.Checkpoint = last
 	m.unreadable = false
 	m.status.Size = replica.Size()
 	m.mu.Unlock()
@@ -579,10 +579,10 @@ func (m *Mirror) handleAdvance(replica MirrorReplica, size int64, sealed bool) {
 	m.feed.Advance(size, sealed)
 }
 
-// handleSeal is called with each checkpoint of the mirrored region that replay has reproduced. It records it as the
-// latest one, and passes it on to [MirrorsConfig.OnExecuted].
-func (m *Mirror) handleSeal(s *entry.Seal) {
-	m.setStatus(func(st *MirrorStatus) { st.Seal = s })
+// handleCheckpoint is called with each checkpoint of the mirrored region that replay has reproduced. It records it as
+// the latest one, and passes it on to [MirrorsConfig.OnExecuted].
+func (m *Mirror) handleCheckpoint(s *entry.UnsignedCheckpoint) {
+	m.setStatus(func(st *MirrorStatus) { st.Checkpoint = s })
 	m.resetSilenceLimit()
 	m.parent.cfg.OnExecuted(m.region, s)
 }
@@ -593,7 +593,7 @@ func (m *Mirror) handleSeal(s *entry.Seal) {
 func (m *Mirror) handleRefusal(ctx context.Context, replica MirrorReplica, r *Refusal) error {
 	// Replay gave a different result than the region. If the mirror started from a snapshot that is not verified under
 	// the active keys, its state may be forged. Then rebuild the mirror instead of blaming the region.
-	if r.HasMajority() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
+	if r.HasMajority() && (r.Code == RefusedOutcome || r.Code == RefusedCheckpoint) {
 		if _, verified, err := m.isVerified(replica); err == nil && !verified {
 			return fmt.Errorf("%w: its imported state is unverified and differs from its region: %s",
 				ErrMirrorUnusable, r.Detail)

@@ -104,7 +104,7 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 	}
 
 	// size is the number of entries whose state the certificate or the vouchers confirm.
-	size, err := v.verifySeal(ctx, doc)
+	size, err := v.verifyCheckpoint(ctx, doc)
 	if err != nil {
 		return err
 	}
@@ -133,16 +133,16 @@ func (v *stateVerifier) verify(ctx context.Context) error {
 	return nil
 }
 
-// verifySeal returns the size of a checkpoint whose state is confirmed by signatures under the keys in doc. It tries
-// the checkpoint of the latest certificate first. If the keys have changed since, it needs vouchers instead: other
-// regions' signed statements that the state is correct.
-func (v *stateVerifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
-	var certified, last *entry.Seal
+// verifyCheckpoint returns the size of a checkpoint whose state is confirmed by signatures under the keys in doc. It
+// tries the checkpoint of the latest certificate first. If the keys have changed since, it needs vouchers instead:
+// other regions' signed statements that the state is correct.
+func (v *stateVerifier) verifyCheckpoint(ctx context.Context, doc *federation.Document) (size int64, err error) {
+	var certified, last *entry.UnsignedCheckpoint
 	var note []byte
 	err = fsm.WithView(v.replica, func(mirror *fsm.View) error {
 		var err1, err2 error
 		certified, note, err1 = mirror.LatestCertificate()
-		last, err2 = mirror.LastSeal()
+		last, err2 = mirror.LastCheckpoint()
 		return errors.Join(err1, err2)
 	})
 	if err != nil {

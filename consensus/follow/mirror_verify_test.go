@@ -69,7 +69,7 @@ func TestVerifier_VerifiesAfterEachKeyChange(t *testing.T) {
 		if alarms := v.recorder.refusals(); len(alarms) == 0 || alarms[0].Code != RefusedUnproven {
 			t.Errorf("got the alarms %+v, want %q", alarms, RefusedUnproven)
 		}
-		if st := mirror.Status(); st.Unverified != checkpoint.StateIDOf(st.Seal.Checkpoint()) {
+		if st := mirror.Status(); st.Unverified != checkpoint.StateIDOf(st.Checkpoint.Checkpoint()) {
 			t.Errorf("the status names the unverified state %q, want that of the latest certificate", st.Unverified)
 		}
 		v.stop()
@@ -132,7 +132,7 @@ func TestVerifier_ExistsOnlyForImportedStore(t *testing.T) {
 	}
 }
 
-func TestVerifier_RequestsVouchersOncePerSeal(t *testing.T) {
+func TestVerifier_RequestsVouchersOncePerCheckpoint(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
 	certified := r.CertifyNextDay(1).Size
 	own := testregion.New(t, r.Fed, "b")
@@ -152,7 +152,7 @@ func TestVerifier_RequestsVouchersOncePerSeal(t *testing.T) {
 	wantAsked := func(want ...int64) {
 		t.Helper()
 		asked = nil
-		if _, err := v.verifySeal(t.Context(), own.Document()); !errors.Is(err, certificate.ErrRetired) || !slices.Equal(asked, want) {
+		if _, err := v.verifyCheckpoint(t.Context(), own.Document()); !errors.Is(err, certificate.ErrRetired) || !slices.Equal(asked, want) {
 			t.Errorf("without vouchers: got %v after asking for the sizes %d, want ErrRetired after %d", err, asked, want)
 		}
 	}
@@ -163,7 +163,7 @@ func TestVerifier_RequestsVouchersOncePerSeal(t *testing.T) {
 	wantAsked(certified, last)
 
 	vouch = vouchersFromAll(own.Fed, last)
-	if size, err := v.verifySeal(t.Context(), own.Document()); size != last || err != nil {
+	if size, err := v.verifyCheckpoint(t.Context(), own.Document()); size != last || err != nil {
 		t.Errorf("with vouchers for only the last seal: got size %d and %v, want %d", size, err, last)
 	}
 }
@@ -198,7 +198,7 @@ func TestVerifier_RejectsBadSignatures(t *testing.T) {
 			mirror:  &Mirror{region: "a", parent: &Mirrors{cfg: cfg}},
 			replica: &storedMirror{Stored: fsm.Stored{Machine: o.machine}},
 		}
-		if size, err := v.verifySeal(t.Context(), own.Document()); (err == nil) != c.want || (size > 0) != c.want {
+		if size, err := v.verifyCheckpoint(t.Context(), own.Document()); (err == nil) != c.want || (size > 0) != c.want {
 			t.Errorf("with %s: got size %d and %v, want it verified: %t", name, size, err, c.want)
 		}
 	}

@@ -136,7 +136,7 @@ type MirrorsConfig struct {
 	Vouchers func(ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool)
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
 	// regions. A rebuilt mirror reports its checkpoints again.
-	OnExecuted func(region string, seal *entry.Seal)
+	OnExecuted func(region string, seal *entry.UnsignedCheckpoint)
 	OnRefused  func(*Refusal)
 	// Pause returns why the mirror of a region may not grow now, or "". It is called every few seconds. See
 	// [PauseReason].

@@ -108,12 +108,12 @@ type costlyReplica struct {
 	f *costlyFederation
 }
 
-func (r costlyReplica) ApplySeal(s *entry.Seal) error {
+func (r costlyReplica) ApplyCheckpoint(s *entry.UnsignedCheckpoint) error {
 	r.f.spend(r.f.costs.seal)
 	if r.f.costs.check > 0 {
 		return errors.New("the mirror must be checked")
 	}
-	return r.MirrorReplica.ApplySeal(s)
+	return r.MirrorReplica.ApplyCheckpoint(s)
 }
 
 func (r costlyReplica) Check(context.Context) error {
@@ -127,7 +127,7 @@ func (f *costlyFederation) timeToMirror(limit time.Duration) time.Duration {
 	size := f.honest.grow(3).seal().machine.Size()
 	for time.Since(began) <= limit {
 		advanceClock(5 * time.Millisecond)
-		if seal := f.Of("a").Status().Seal; seal != nil && seal.Size == size {
+		if unsigned := f.Of("a").Status().Checkpoint; unsigned != nil && unsigned.Size == size {
 			break
 		}
 	}
@@ -147,13 +147,13 @@ func TestMirrors_CostlyRegionsDoNotDelayOthers(t *testing.T) {
 	} {
 		for _, liars := range []int{1, 5} {
 			t.Run(fmt.Sprintf("%s of %d", name, liars), func(t *testing.T) {
-				runInMesh(t, func(t *testing.T, n *mesh) { wantHonestSealsInTime(t, n, liars, costs) })
+				runInMesh(t, func(t *testing.T, n *mesh) { wantHonestCheckpointsInTime(t, n, liars, costs) })
 			})
 		}
 	}
 }
 
-func wantHonestSealsInTime(t *testing.T, n *mesh, liars int, costs workCosts) {
+func wantHonestCheckpointsInTime(t *testing.T, n *mesh, liars int, costs workCosts) {
 	const limit = 400 * time.Millisecond
 	f := startCostlyFederation(t, n, liars, costs)
 	defer closeMirrors(t, f.Mirrors)

@@ -96,7 +96,7 @@ func mirrorsConfig(h host.Host) MirrorsConfig {
 	return MirrorsConfig{
 		Host:         h,
 		Keep:         func(string, *fsm.View) (int64, error) { return 0, nil },
-		OnExecuted:   func(string, *entry.Seal) {},
+		OnExecuted:   func(string, *entry.UnsignedCheckpoint) {},
 		OnRefused:    func(*Refusal) {},
 		Connected:    func(peer.ID) bool { return true },
 		Own:          noState{},
@@ -129,7 +129,7 @@ func startMirrors(
 	cfg.Discard = d.discard
 	cfg.openStream = n.open
 	cfg.Peers = func(region string) []peer.ID { return byRegion[region] }
-	cfg.OnExecuted = func(_ string, s *entry.Seal) { follow.OnExecuted(s) }
+	cfg.OnExecuted = func(_ string, s *entry.UnsignedCheckpoint) { follow.OnExecuted(s) }
 	cfg.OnRefused = func(r *Refusal) { _ = follow.OnRefused(r) }
 	for _, c := range change {
 		c(&cfg)

@@ -39,7 +39,7 @@ func TestMirrors_FollowEachRegionAndResumeAfterRestart(t *testing.T) {
 		}
 
 		for i, st := range s.Status() {
-			if st.Region != []string{"a", "b"}[i] || !st.Open || !st.Following || st.Error != "" || st.Rebuilt != 0 || st.Blame != nil || (st.Seal != nil) != (i == 0) {
+			if st.Region != []string{"a", "b"}[i] || !st.Open || !st.Following || st.Error != "" || st.Rebuilt != 0 || st.Blame != nil || (st.Checkpoint != nil) != (i == 0) {
 				t.Errorf("status: %+v", st)
 			}
 		}
@@ -67,8 +67,8 @@ func TestMirrors_FollowEachRegionAndResumeAfterRestart(t *testing.T) {
 		if opened, discarded := d.count("a"); opened != 2 || discarded != 0 || from != 106 {
 			t.Errorf("opened %d times, discarded %d, asked from entry %d on", opened, discarded, from)
 		}
-		if fmt.Sprint(recorder.executed) != fmt.Sprint(sealBodies(a)) {
-			t.Errorf("executed %v, want %v", recorder.executed, sealBodies(a))
+		if fmt.Sprint(recorder.executed) != fmt.Sprint(checkpointBodies(a)) {
+			t.Errorf("executed %v, want %v", recorder.executed, checkpointBodies(a))
 		}
 		closeMirrors(t, s)
 	})

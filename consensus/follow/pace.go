@@ -37,8 +37,8 @@ type pacer struct {
 
 	periods []applyPeriod // the latest ones with proofs, oldest first
 
-	uncertified []timedSeal   // oldest first; the state machine limits their number
-	latency     time.Duration // the usual time from a checkpoint to its certificate
+	uncertified []timedCheckpoint // oldest first; the state machine limits their number
+	latency     time.Duration     // the usual time from a checkpoint to its certificate
 	checkedAt   time.Time
 	lateAt      time.Time     // when a certificate was last late
 	lastWait    time.Duration // of the latest certificate's oldest checkpoint
@@ -52,7 +52,7 @@ type applyPeriod struct {
 	took  time.Duration
 }
 
-type timedSeal struct {
+type timedCheckpoint struct {
 	size     int64
 	sealedAt time.Time
 }
@@ -123,13 +123,13 @@ func (ms *Mirrors) RecordOwnProofs(proofs, bytes int, took time.Duration) {
 	current.took += took
 }
 
-// RecordOwnSeal tells [Mirrors.Pace] that this region has sealed its ledger at size.
-func (ms *Mirrors) RecordOwnSeal(size int64) {
+// RecordOwnCheckpoint tells [Mirrors.Pace] that this region has sealed its ledger at size.
+func (ms *Mirrors) RecordOwnCheckpoint(size int64) {
 	p := &ms.pacer
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	p.uncertified = append(p.uncertified, timedSeal{size, time.Now()})
+	p.uncertified = append(p.uncertified, timedCheckpoint{size, time.Now()})
 }
 
 // RecordOwnCertificate tells [Mirrors.Pace] that this region's ledger is certified up to size.

@@ -41,7 +41,7 @@ func recordOwnEntries(mirrors *Mirrors, entries, bytes int, each time.Duration) 
 
 // certifyAfter seals and certifies the ledger, and returns the pace just before the certificate.
 func certifyAfter(mirrors *Mirrors, latency time.Duration) int {
-	mirrors.RecordOwnSeal(1)
+	mirrors.RecordOwnCheckpoint(1)
 	<-time.After(latency)
 	defer mirrors.RecordOwnCertificate(1)
 	return int(math.Round(mirrors.Pace()))
@@ -246,7 +246,7 @@ func (r *pacedRegion) run(ctx context.Context, offered float64, cosigners ...*Mi
 		allowed := min(offered, cmp.Or(r.mirrors.Pace(), offered))
 		size := r.size.Add(int64(allowed / ticksPerSecond))
 		if tick%ticksPerSecond == 0 {
-			r.mirrors.RecordOwnSeal(size)
+			r.mirrors.RecordOwnCheckpoint(size)
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 func TestEntriesToKeep_CountsEarlierVotesInLaggingMirror(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
-	vote := func(s *entry.Seal, from int64) {
+	vote := func(s *entry.UnsignedCheckpoint, from int64) {
 		t.Helper()
 		note, err := checkpoint.Sign(s.Checkpoint(), fed.LogKeys["b"])
 		if err != nil {

@@ -11,21 +11,21 @@ import (
 
 // streamPosition is the server's cursor in one stream: it determines which frame is sent next.
 type streamPosition struct {
-	nextEntry int64 // index of the next entry
-	nextSeal  int64 // number of the next checkpoint
-	remaining int64 // how many entries may still be sent
+	nextEntry      int64 // index of the next entry
+	nextCheckpoint int64 // number of the next checkpoint
+	remaining      int64 // how many entries may still be sent
 
-	documentOffset   int64  // bytes sent of the document that the next entry needs
-	followerDocument []byte // digest of the document that the follower has
-	sealSizeMin      int64  // minimum size of the first checkpoint
-	started          bool   // the first frame was built, and nextSeal is set
-	sparse           sparsePosition
+	documentOffset    int64  // bytes sent of the document that the next entry needs
+	followerDocument  []byte // digest of the document that the follower has
+	checkpointSizeMin int64  // minimum size of the first checkpoint
+	started           bool   // the first frame was built, and nextCheckpoint is set
+	sparse            sparsePosition
 }
 
 // start initializes the position for the first frame of a stream. It finds the first checkpoint to send, and returns
 // the root of the entries that the follower has already.
 func (pos *streamPosition) start(v *fsm.View) (root []byte, err error) {
-	if pos.nextSeal, err = v.SealCovering(pos.sealSizeMin); err != nil {
+	if pos.nextCheckpoint, err = v.CheckpointCovering(pos.checkpointSizeMin); err != nil {
 		return nil, err
 	}
 	pos.started = true
@@ -42,8 +42,8 @@ func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 		return err
 	}
 	if pos.nextEntry >= first {
-		firstSeal, err := v.FirstSeal()
-		pos.nextSeal = max(pos.nextSeal, firstSeal)
+		firstCheckpoint, err := v.FirstCheckpoint()
+		pos.nextCheckpoint = max(pos.nextCheckpoint, firstCheckpoint)
 		return err
 	}
 
@@ -60,19 +60,20 @@ func (pos *streamPosition) checkPruned(v *fsm.View, fr *frame) error {
 // hasSameNextFrame reports whether streams at both positions send the same frame next, and so can share it.
 func (pos *streamPosition) hasSameNextFrame(other *streamPosition) bool {
 	sameEntry := pos.nextEntry == other.nextEntry && pos.started == other.started
-	sameSeal := pos.nextSeal == other.nextSeal && pos.sealSizeMin == other.sealSizeMin && pos.sparse == other.sparse
+	sameCheckpoint := pos.nextCheckpoint == other.nextCheckpoint && pos.checkpointSizeMin == other.checkpointSizeMin &&
+		pos.sparse == other.sparse
 	sameDocument := pos.documentOffset == other.documentOffset &&
 		bytes.Equal(pos.followerDocument, other.followerDocument)
 
 	// A stream that is close to its entry limit may need a shorter frame.
 	roomForFullFrame := min(pos.remaining, other.remaining) >= FrameEntriesMax
-	return sameEntry && sameSeal && sameDocument && roomForFullFrame
+	return sameEntry && sameCheckpoint && sameDocument && roomForFullFrame
 }
 
 // isAtEnd reports whether the stream has sent all entries and checkpoints that the server had when it built f, and owes
 // no certificate.
 func (pos *streamPosition) isAtEnd(f *frame) bool {
-	return pos.nextEntry == f.Size && pos.nextSeal == f.Seals && !pos.sparse.owesCertificate
+	return pos.nextEntry == f.Size && pos.nextCheckpoint == f.CheckpointCount && !pos.sparse.owesCertificate
 }
 
 // buildNextFrame returns the next frame of a stream and advances pos. In order of priority, that is a certificate that
@@ -88,17 +89,17 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 	}
 
 	fr := &frame{
-		Kind:        frameHeartbeat,
-		Size:        size,
-		Seals:       view.Seals(),
-		TimeMillis:  view.LogTimeMillis(),
-		AheadMillis: view.AheadMillis(),
-		AgeMillis:   clampAge(age).Milliseconds(),
+		Kind:            frameHeartbeat,
+		Size:            size,
+		CheckpointCount: view.CheckpointCount(),
+		TimeMillis:      view.LogTimeMillis(),
+		AheadMillis:     view.AheadMillis(),
+		AgeMillis:       clampAge(age).Milliseconds(),
 	}
-	if pos.nextEntry > fr.Size || pos.nextSeal > fr.Seals {
+	if pos.nextEntry > fr.Size || pos.nextCheckpoint > fr.CheckpointCount {
 		return fr, &refusalError{refusedBeyond, fmt.Sprintf("this node is behind: it has %d entries and %d "+
 			"checkpoints, but the request starts at entry %d and checkpoint %d; try another node",
-			fr.Size, fr.Seals, pos.nextEntry, pos.nextSeal)}
+			fr.Size, fr.CheckpointCount, pos.nextEntry, pos.nextCheckpoint)}
 	}
 	if err := pos.checkPruned(view, fr); err != nil {
 		return fr, err
@@ -119,18 +120,18 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 
 	// A checkpoint must directly follow the entry that completes its size, so the entries stop there.
 	end := fr.Size
-	if pos.nextSeal < fr.Seals {
-		seal, err := pos.findSeal(view)
+	if pos.nextCheckpoint < fr.CheckpointCount {
+		unsigned, err := pos.findCheckpoint(view)
 		if err != nil {
 			return nil, err
 		}
-		if seal.Size == pos.nextEntry {
-			fr.Kind = frameSeal
-			fr.Seal = newWireSeal(seal)
-			pos.nextSeal++
-			return fr, pos.recordSealSent(view, seal)
+		if unsigned.Size == pos.nextEntry {
+			fr.Kind = frameCheckpoint
+			fr.Checkpoint = newWireCheckpoint(unsigned)
+			pos.nextCheckpoint++
+			return fr, pos.recordCheckpointSent(view, unsigned)
 		}
-		end = seal.Size
+		end = unsigned.Size
 	}
 
 	end = min(end, pos.nextEntry+FrameEntriesMax, pos.nextEntry+pos.remaining)
@@ -155,25 +156,25 @@ func buildNextFrame(view *fsm.View, age time.Duration, pos *streamPosition) (*fr
 	return fr, nil
 }
 
-// findSeal returns the next checkpoint to send, and moves the position to it. That skips checkpoints that this node
-// does not have. On a sparse stream, which a read replica requests because it needs few checkpoints, it also skips
+// findCheckpoint returns the next checkpoint to send, and moves the position to it. That skips checkpoints that this
+// node does not have. On a sparse stream, which a read replica requests because it needs few checkpoints, it also skips
 // those that another one follows closely.
-func (pos *streamPosition) findSeal(v *fsm.View) (*entry.Seal, error) {
-	s, err := v.NextSeal(pos.nextSeal)
+func (pos *streamPosition) findCheckpoint(v *fsm.View) (*entry.UnsignedCheckpoint, error) {
+	s, err := v.NextCheckpoint(pos.nextCheckpoint)
 	if err != nil {
 		return nil, err
 	}
 
 	// Choose only once until the checkpoint is sent. Otherwise, the target would keep moving, and a lagging follower
 	// would never reach a checkpoint.
-	if pos.sparse.enabled && !pos.sparse.sealChosen {
-		pos.sparse.sealChosen = true
+	if pos.sparse.enabled && !pos.sparse.checkpointChosen {
+		pos.sparse.checkpointChosen = true
 		if s, err = skipSuperseded(v, s); err != nil {
 			return nil, err
 		}
 	}
 
-	pos.nextSeal = s.Number
+	pos.nextCheckpoint = s.Number
 	return s, nil
 }
 

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TestBuildNextFrame_OrdersEntriesAndSeals reads a ledger with checkpoints frame by frame.
-func TestBuildNextFrame_OrdersEntriesAndSeals(t *testing.T) {
+// TestBuildNextFrame_OrdersEntriesAndCheckpoints reads a ledger with checkpoints frame by frame.
+func TestBuildNextFrame_OrdersEntriesAndCheckpoints(t *testing.T) {
 	o := newOrigin(t, openFed(), "a").grow(9).seal().grow(600).seal().grow(5)
 	v, err := o.machine.View()
 	if err != nil {
@@ -19,7 +19,7 @@ func TestBuildNextFrame_OrdersEntriesAndSeals(t *testing.T) {
 
 	all := o.entries()
 	pos := streamPosition{remaining: 1 << 30}
-	var seals []int64
+	var checkpoints []int64
 	frames := 0
 	for {
 		before := pos.nextEntry
@@ -30,7 +30,7 @@ func TestBuildNextFrame_OrdersEntriesAndSeals(t *testing.T) {
 		if err := f.check(); err != nil {
 			t.Fatal(err)
 		}
-		if f.Size != 615 || f.Seals != 2 || f.AgeMillis != 3000 || f.TimeMillis != v.LogTimeMillis() {
+		if f.Size != 615 || f.CheckpointCount != 2 || f.AgeMillis != 3000 || f.TimeMillis != v.LogTimeMillis() {
 			t.Fatalf("the server says of itself %+v", f)
 		}
 		if f.Kind == frameHeartbeat {
@@ -41,8 +41,8 @@ func TestBuildNextFrame_OrdersEntriesAndSeals(t *testing.T) {
 		}
 
 		frames++
-		if f.Kind == frameSeal {
-			seals = append(seals, before)
+		if f.Kind == frameCheckpoint {
+			checkpoints = append(checkpoints, before)
 			continue
 		}
 		if entryBytes(f.Entries) > frameEntriesBytes {
@@ -53,8 +53,8 @@ func TestBuildNextFrame_OrdersEntriesAndSeals(t *testing.T) {
 		}
 	}
 
-	if pos.nextEntry != 615 || !slices.Equal(seals, []int64{10, 610}) || frames < 6 {
-		t.Fatalf("ended at %d after %d frames, seals at %v", pos.nextEntry, frames, seals)
+	if pos.nextEntry != 615 || !slices.Equal(checkpoints, []int64{10, 610}) || frames < 6 {
+		t.Fatalf("ended at %d after %d frames, seals at %v", pos.nextEntry, frames, checkpoints)
 	}
 }
 
@@ -75,15 +75,15 @@ func TestBuildNextFrame_StartsAtRequestedPosition(t *testing.T) {
 		{"another document than the follower has", streamPosition{remaining: 100, followerDocument: other[:]}, frameDocument, 0, 0, ""},
 		{"no more than asked", streamPosition{remaining: 4, documentOffset: 1 << 20}, frameEntries, 0, 4, ""},
 		{"nothing left", streamPosition{documentOffset: 1 << 20}, frameHeartbeat, 0, 0, ""},
-		{"the seal that is due", streamPosition{nextEntry: 10, remaining: 100}, frameSeal, 0, 0, ""},
-		{"the seal that is due after the last entry wanted", streamPosition{nextEntry: 10}, frameSeal, 0, 0, ""},
-		{"after the seal", streamPosition{nextEntry: 10, remaining: 100, sealSizeMin: 11}, frameEntries, 10, 5, ""},
-		{"a seal that was passed", streamPosition{nextEntry: 11, remaining: 100, sealSizeMin: 11}, frameEntries, 11, 4, ""},
-		{"at the end", streamPosition{nextEntry: 15, remaining: 100, sealSizeMin: 15}, frameHeartbeat, 0, 0, ""},
-		{"beyond the end", streamPosition{nextEntry: 16, remaining: 100, sealSizeMin: 16}, frameHeartbeat, 0, 0, refusedBeyond},
+		{"the seal that is due", streamPosition{nextEntry: 10, remaining: 100}, frameCheckpoint, 0, 0, ""},
+		{"the seal that is due after the last entry wanted", streamPosition{nextEntry: 10}, frameCheckpoint, 0, 0, ""},
+		{"after the seal", streamPosition{nextEntry: 10, remaining: 100, checkpointSizeMin: 11}, frameEntries, 10, 5, ""},
+		{"a seal that was passed", streamPosition{nextEntry: 11, remaining: 100, checkpointSizeMin: 11}, frameEntries, 11, 4, ""},
+		{"at the end", streamPosition{nextEntry: 15, remaining: 100, checkpointSizeMin: 15}, frameHeartbeat, 0, 0, ""},
+		{"beyond the end", streamPosition{nextEntry: 16, remaining: 100, checkpointSizeMin: 16}, frameHeartbeat, 0, 0, refusedBeyond},
 		{
 			"a seal beyond the end",
-			streamPosition{nextEntry: 15, nextSeal: 2, remaining: 100, started: true},
+			streamPosition{nextEntry: 15, nextCheckpoint: 2, remaining: 100, started: true},
 			frameHeartbeat, 0, 0,
 			refusedBeyond,
 		},
@@ -101,9 +101,9 @@ func TestBuildNextFrame_StartsAtRequestedPosition(t *testing.T) {
 			if (no != nil) != (c.code != "") || no != nil && no.code != c.code || no == nil && err != nil {
 				t.Fatalf("got %v, want code %q", err, c.code)
 			}
-			if f.Kind != c.kind || f.First != c.first || len(f.Entries) != c.count || f.Size != 15 || f.Seals != 1 {
+			if f.Kind != c.kind || f.First != c.first || len(f.Entries) != c.count || f.Size != 15 || f.CheckpointCount != 1 {
 				t.Fatalf("got %d entries from %d in a frame of kind %d, of %d and %d",
-					len(f.Entries), f.First, f.Kind, f.Size, f.Seals)
+					len(f.Entries), f.First, f.Kind, f.Size, f.CheckpointCount)
 			}
 			if c.code == "" && len(f.Root) != 32 {
 				t.Fatal("the first frame has no root")

@@ -52,10 +52,10 @@ func (srv *Server) newSender(from peer.ID, stream Stream, src Source, req *reque
 		ended:       make(chan struct{}),
 		heartbeatAt: time.Now(),
 		pos: streamPosition{
-			nextEntry:        req.From,
-			remaining:        merkle.SizeMax,
-			sealSizeMin:      req.SealsFrom,
-			followerDocument: req.DocumentDigest,
+			nextEntry:         req.From,
+			remaining:         merkle.SizeMax,
+			checkpointSizeMin: req.CheckpointsFrom,
+			followerDocument:  req.DocumentDigest,
 		},
 	}
 

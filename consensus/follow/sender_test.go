@@ -92,7 +92,7 @@ func (c batchingCase) run(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if f.Kind == frameSeal {
+		if f.Kind == frameCheckpoint {
 			break
 		}
 		if f.Kind != frameEntries {
@@ -128,7 +128,7 @@ func TestSender_SharesFramesBetweenFollowers(t *testing.T) {
 		var views atomic.Int64
 		cfg.Read = readFunc(func() (*fsm.View, error) { views.Add(1); return o.machine.View() })
 		srv := newServer(cfg)
-		var held [followers]struct{ entries, seals int64 }
+		var held [followers]struct{ entries, checkpoints int64 }
 		for i := range followers {
 			near, done := openTestStream(srv, int64(i%2), 0) // half of them have the first entry
 			t.Cleanup(func() { _ = near.Close(); <-done })
@@ -141,10 +141,10 @@ func TestSender_SharesFramesBetweenFollowers(t *testing.T) {
 						return
 					case f.Kind == frameEntries && f.First == has.entries:
 						has.entries += int64(len(f.Entries))
-					case f.Kind == frameSeal && f.Seal.Number == has.seals && f.Seal.Size == has.entries:
-						has.seals++
-					case f.Kind == frameEntries || f.Kind == frameSeal:
-						t.Errorf("follower %d holds %d entries and %d seals and got %+v", i, has.entries, has.seals, f)
+					case f.Kind == frameCheckpoint && f.Checkpoint.Number == has.checkpoints && f.Checkpoint.Size == has.entries:
+						has.checkpoints++
+					case f.Kind == frameEntries || f.Kind == frameCheckpoint:
+						t.Errorf("follower %d holds %d entries and %d seals and got %+v", i, has.entries, has.checkpoints, f)
 					}
 				}
 			}()
@@ -164,8 +164,8 @@ func TestSender_SharesFramesBetweenFollowers(t *testing.T) {
 		}
 
 		for i, has := range held {
-			if has.entries != o.machine.Size() || has.seals != batches {
-				t.Errorf("follower %d holds %d entries and %d seals", i, has.entries, has.seals)
+			if has.entries != o.machine.Size() || has.checkpoints != batches {
+				t.Errorf("follower %d holds %d entries and %d seals", i, has.entries, has.checkpoints)
 			}
 		}
 	})

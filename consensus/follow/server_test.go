@@ -40,7 +40,7 @@ func TestServer_PushesImmediatelyAndSendsHeartbeats(t *testing.T) {
 		o.grow(1)
 		mustReadFrame(t, s, frameEntries)
 		o.seal()
-		mustReadFrame(t, s, frameSeal)
+		mustReadFrame(t, s, frameCheckpoint)
 		if d := time.Since(began); d != 0 {
 			t.Fatalf("an entry and a seal were pushed after %v, that is not at once", d)
 		}
@@ -62,9 +62,9 @@ func TestServer_PushesImmediatelyAndSendsHeartbeats(t *testing.T) {
 
 func TestServer_EndsStreamAtEntryLimit(t *testing.T) {
 	o := newOrigin(t, openFed(), "a").grow(9).seal().grow(5)
-	for _, c := range []struct{ max, entries, seals int64 }{{4, 4, 0}, {10, 10, 1}, {12, 12, 1}, {500, 15, 1}} {
+	for _, c := range []struct{ max, entries, checkpoints int64 }{{4, 4, 0}, {10, 10, 1}, {12, 12, 1}, {500, 15, 1}} {
 		s, done := openTestStream(o.server(), 0, c.max)
-		var entries, seals int64
+		var entries, checkpoints int64
 		for {
 			f, err := readFrame(s)
 			if errors.Is(err, io.EOF) {
@@ -75,13 +75,13 @@ func TestServer_EndsStreamAtEntryLimit(t *testing.T) {
 			}
 
 			entries += int64(len(f.Entries))
-			if f.Kind == frameSeal {
-				seals++
+			if f.Kind == frameCheckpoint {
+				checkpoints++
 			}
 		}
 
-		if err := <-done; err != nil || entries != c.entries || seals != c.seals {
-			t.Fatalf("at most %d: got %d entries and %d seals, %v", c.max, entries, seals, err)
+		if err := <-done; err != nil || entries != c.entries || checkpoints != c.checkpoints {
+			t.Fatalf("at most %d: got %d entries and %d seals, %v", c.max, entries, checkpoints, err)
 		}
 	}
 }
@@ -113,18 +113,18 @@ func TestServer_RefusesInvalidRequests(t *testing.T) {
 		{"negative", request{1, body(requestBody{Region: "a", From: -1})}, refusedMalformed, "not a valid index"},
 		{
 			"seals before the entries",
-			request{1, body(requestBody{Region: "a", From: 3, SealsFrom: 2})},
+			request{1, body(requestBody{Region: "a", From: 3, CheckpointsFrom: 2})},
 			refusedMalformed, "checkpoints of at least 2",
 		},
 		{
 			"huge seals",
-			request{1, body(requestBody{Region: "a", SealsFrom: 1 << 60})},
+			request{1, body(requestBody{Region: "a", CheckpointsFrom: 1 << 60})},
 			refusedMalformed,
 			"not a valid index",
 		},
 		{
 			"beyond",
-			request{1, body(requestBody{Region: "a", From: 5, SealsFrom: 5})},
+			request{1, body(requestBody{Region: "a", From: 5, CheckpointsFrom: 5})},
 			refusedBeyond,
 			"has 4 entries and 0 checkpoints",
 		},

@@ -20,26 +20,26 @@ const supersedeMillis = 100
 
 // sparsePosition is the part of a [streamPosition] that only a sparse stream uses.
 type sparsePosition struct {
-	enabled    bool
-	sealChosen bool  // the next checkpoint is chosen, and its entries are being sent
-	lastSeal   int64 // number of the last checkpoint that was sent
+	enabled          bool
+	checkpointChosen bool  // the next checkpoint is chosen, and its entries are being sent
+	lastCheckpoint   int64 // number of the last checkpoint that was sent
 
-	owesCertificate bool  // the follower lacks the certificate of a checkpoint that was sent
-	owedFromSeal    int64 // the first such checkpoint
+	owesCertificate    bool  // the follower lacks the certificate of a checkpoint that was sent
+	owedFromCheckpoint int64 // the first such checkpoint
 }
 
 // skipSuperseded thins out the checkpoints for a read replica, because a busy region creates hundreds a second. It
 // starts at s, skips each checkpoint whose successor follows within supersedeMillis, and returns the checkpoint at
 // which it stops.
-func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
-	certified, err := v.Attestation().CertifiedSealCount()
+func skipSuperseded(v *fsm.View, s *entry.UnsignedCheckpoint) (*entry.UnsignedCheckpoint, error) {
+	certified, err := v.Attestation().CertifiedCheckpointCount()
 	if err != nil {
 		return nil, err
 	}
 
 	// Never skip the latest checkpoint that has a certificate, because those after it may never get one.
 	for s.Number < certified-1 {
-		next, err := v.NextSeal(s.Number + 1)
+		next, err := v.NextCheckpoint(s.Number + 1)
 		if err != nil {
 			return nil, err
 		}
@@ -51,21 +51,21 @@ func skipSuperseded(v *fsm.View, s *entry.Seal) (*entry.Seal, error) {
 	return s, nil
 }
 
-// recordSealSent updates the position of a sparse stream, one that omits some checkpoints and carries certificates,
-// after the checkpoint s was sent. Followers usually get a checkpoint's certificate by gossip, but that is rate
-// limited. So if s follows the previous checkpoint within one turn of gossip, the stream owes its certificate.
-func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
+// recordCheckpointSent updates the position of a sparse stream, one that omits some checkpoints and carries
+// certificates, after the checkpoint s was sent. Followers usually get a checkpoint's certificate by gossip, but that
+// is rate limited. So if s follows the previous checkpoint within one turn of gossip, the stream owes its certificate.
+func (pos *streamPosition) recordCheckpointSent(v *fsm.View, s *entry.UnsignedCheckpoint) error {
 	if !pos.sparse.enabled {
 		return nil
 	}
 
-	pos.sparse.sealChosen = false
-	pos.sparse.lastSeal = s.Number
+	pos.sparse.checkpointChosen = false
+	pos.sparse.lastCheckpoint = s.Number
 	if pos.sparse.owesCertificate {
 		return nil
 	}
 
-	previous, err := v.SealAt(s.Number - 1)
+	previous, err := v.CheckpointAt(s.Number - 1)
 	if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, merkle.ErrPruned) {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (pos *streamPosition) recordSealSent(v *fsm.View, s *entry.Seal) error {
 
 	if s.TimeMillis-previous.TimeMillis < federation.GossipInterval.Milliseconds() {
 		pos.sparse.owesCertificate = true
-		pos.sparse.owedFromSeal = s.Number
+		pos.sparse.owedFromCheckpoint = s.Number
 	}
 	return nil
 }
@@ -88,21 +88,21 @@ func (pos *streamPosition) takePendingCertificate(v *fsm.View) ([]byte, error) {
 		return nil, nil
 	}
 
-	list, err := v.CertificatesFrom(pos.sparse.owedFromSeal, 1)
+	list, err := v.CertificatesFrom(pos.sparse.owedFromCheckpoint, 1)
 	if err != nil || len(list) == 0 {
 		return nil, err
 	}
 
 	// If the checkpoint has no certificate of its own, this one is for a later checkpoint. It must wait until that
 	// checkpoint and its entries have been sent.
-	certified := &list[0].Seal
-	if certified.Size > pos.nextEntry || certified.Number >= pos.nextSeal {
+	certified := &list[0].Checkpoint
+	if certified.Size > pos.nextEntry || certified.Number >= pos.nextCheckpoint {
 		return nil, nil
 	}
 
 	// Further checkpoints may have been sent while this certificate was missing. The last of them is pending next.
-	pos.sparse.owesCertificate = certified.Number < pos.sparse.lastSeal
-	pos.sparse.owedFromSeal = pos.sparse.lastSeal
+	pos.sparse.owesCertificate = certified.Number < pos.sparse.lastCheckpoint
+	pos.sparse.owedFromCheckpoint = pos.sparse.lastCheckpoint
 	return list[0].Note, nil
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
-	const seals = 200 // in 2 s
+func TestSparseStream_LeavesOutCheckpointsAndBringsCertificates(t *testing.T) {
+	const checkpoints = 200 // in 2 s
 
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -25,7 +25,7 @@ func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
 		var computed, recorded atomic.Int64
 		replica := newEmptyReplica(t, fed, "a")
 		r := startFollowerWith(t, replica, n, func(cfg *Config) {
-			cfg.OnExecuted = func(*entry.Seal) { computed.Add(1) }
+			cfg.OnExecuted = func(*entry.UnsignedCheckpoint) { computed.Add(1) }
 			cfg.OnCertificate = func(note []byte) error {
 				res, err := replica.ApplyCertificate(note)
 				if err == nil && res.Accepted() {
@@ -35,18 +35,18 @@ func TestSparseStream_LeavesOutSealsAndBringsCertificates(t *testing.T) {
 			}
 		})
 
-		for range seals {
-			seal := o.grow(1).apply(fsm.EncodeSeal()).Seal
+		for range checkpoints {
+			unsigned := o.grow(1).apply(fsm.EncodeSeal()).Checkpoint
 			advanceClock(5 * time.Millisecond)
-			o.apply(fed.Certify(seal))
+			o.apply(fed.Certify(unsigned))
 			o.feed.NotifyCertificate()
 			advanceClock(5 * time.Millisecond)
 		}
 		advanceClock(2 * frameInterval)
 		_ = r.stop()
 
-		if got := computed.Load(); got < 10 || got > seals/2 {
-			t.Errorf("the replica computed %d of %d seals, want about two in each %v", got, seals, frameInterval)
+		if got := computed.Load(); got < 10 || got > checkpoints/2 {
+			t.Errorf("the replica computed %d of %d seals, want about two in each %v", got, checkpoints, frameInterval)
 		}
 		if recorded.Load() < computed.Load()-1 {
 			t.Errorf("%d of %d seals got their certificates, want all but the first", recorded.Load(), computed.Load())
@@ -92,7 +92,7 @@ func TestSparseStream_LeavesPeerWithBadCertificates(t *testing.T) {
 	}
 }
 
-func TestSparseStream_KeepsLatestCertifiedSeal(t *testing.T) {
+func TestSparseStream_KeepsLatestCertifiedCheckpoint(t *testing.T) {
 	runInMesh(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
 		o := newOrigin(t, fed, "a")
@@ -119,7 +119,7 @@ func TestSparseStream_KeepsLatestCertifiedSeal(t *testing.T) {
 	})
 }
 
-func TestSparseStream_SendsSealsToLaggingFollower(t *testing.T) {
+func TestSparseStream_SendsCheckpointsToLaggingFollower(t *testing.T) {
 	o := newOrigin(t, openFed(), "a")
 	growBy := func(entries int) {
 		for range entries/10 + 1 {
@@ -128,11 +128,11 @@ func TestSparseStream_SendsSealsToLaggingFollower(t *testing.T) {
 	}
 	growBy(1000)
 
-	pos := streamPosition{remaining: merkle.SizeMax, sealSizeMin: 1, sparse: sparsePosition{enabled: true}}
+	pos := streamPosition{remaining: merkle.SizeMax, checkpointSizeMin: 1, sparse: sparsePosition{enabled: true}}
 	for range 15 {
 		f, err := fsm.Query(o.machine, func(v *fsm.View) (*frame, error) { return buildNextFrame(v, 0, &pos) })
 		check.NoError(t, err)
-		if f.Kind == frameSeal {
+		if f.Kind == frameCheckpoint {
 			return
 		}
 		growBy(len(f.Entries))

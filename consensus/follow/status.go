@@ -15,7 +15,7 @@ type FollowerStatus struct {
 	Following   bool    // Peer has responded
 	CaughtUp    bool    // since New, the replica has had all entries of a peer at least once
 	Size        int64   // number of entries in the replica
-	Seals       int64
+	Checkpoints int64
 	LagEntries  int64 // entries that the peer has and the replica lacks
 	LagMillis   int64 // the same in log time
 	// Age is an upper bound for the time since the replica last had everything that its region had committed. It is a
@@ -55,7 +55,7 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 
 	f.status.Following = true
 	f.status.Size = f.pos.size
-	f.status.Seals = f.pos.seals
+	f.status.Checkpoints = f.pos.checkpoints
 	switch {
 	case f.status.PeerIsVoter:
 		clear(f.suspects) // the voter's stream began with the same root as the replica's

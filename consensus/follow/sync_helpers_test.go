@@ -49,8 +49,8 @@ func (o *agingOrigin) addDays(entries ...int) *agingOrigin {
 	o.t.Helper()
 	for _, count := range entries {
 		o.now += fsmtest.DayMillis
-		seal := o.grow(count).apply(fsm.EncodeSeal()).Seal
-		o.apply(fsm.EncodeCertify(seal.Number, testregion.Certify(o.t, o.fed, seal.Checkpoint())))
+		unsigned := o.grow(count).apply(fsm.EncodeSeal()).Checkpoint
+		o.apply(fsm.EncodeCertify(unsigned.Number, testregion.Certify(o.t, o.fed, unsigned.Checkpoint())))
 
 		list, err := o.snapshots.Update(o.t.Context(), o.machine)
 		check.NoError(o.t, err)
@@ -81,9 +81,9 @@ func (o *agingOrigin) handler() handler {
 // certificate implements [MirrorsConfig.Certificate].
 func (o *agingOrigin) certificate(string) (size int64, note []byte) {
 	_ = fsm.WithView(o.machine, func(v *fsm.View) error {
-		seal, signed, err := v.LatestCertificate()
-		if seal != nil {
-			size = seal.Size
+		unsigned, signed, err := v.LatestCertificate()
+		if unsigned != nil {
+			size = unsigned.Size
 			note = signed
 		}
 		return err
@@ -211,10 +211,10 @@ func (v *syncingVoter) stop() {
 // voteAndStop mirrors the origin, votes for its latest checkpoint, and stops.
 func (v *syncingVoter) voteAndStop() {
 	v.t.Helper()
-	seal := v.start(time.Second).Status().Seal
+	unsigned := v.start(time.Second).Status().Checkpoint
 	v.stop()
 
-	note, err := checkpoint.Sign(seal.Checkpoint(), v.origin.fed.LogKeys["a"])
+	note, err := checkpoint.Sign(unsigned.Checkpoint(), v.origin.fed.LogKeys["a"])
 	check.NoError(v.t, err)
 	if vote := v.own.apply(fsm.EncodeVote("a", 1, note, nil)).Attested; !vote.Accepted() {
 		v.t.Fatalf("the vote was refused: %+v", vote)
@@ -328,8 +328,8 @@ func (o *agingOrigin) retireKeysWithBadSignature() *agingOrigin {
 // certifyWith appends an entry, and records what change makes of its certificate. It leaves one snapshot, which has that
 // certificate.
 func (o *agingOrigin) certifyWith(change func(note []byte) []byte) *agingOrigin {
-	seal := o.grow(1).apply(fsm.EncodeSeal()).Seal
-	o.apply(fsm.EncodeCertify(seal.Number, change(testregion.Certify(o.t, o.fed, seal.Checkpoint()))))
+	unsigned := o.grow(1).apply(fsm.EncodeSeal()).Checkpoint
+	o.apply(fsm.EncodeCertify(unsigned.Number, change(testregion.Certify(o.t, o.fed, unsigned.Checkpoint()))))
 
 	o.snapshots = snapshot.NewDir(o.t.TempDir())
 	o.oldest = check.Must(o.snapshots.Update(o.t.Context(), o.machine))[0]

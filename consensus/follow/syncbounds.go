@@ -40,11 +40,11 @@ func (f *Follower) readSyncBounds() (b syncBounds, err error) {
 // latestCertifiedHead returns the size and root of the latest certificate in v, or the zero value if it has none. For a
 // read replica, that is the prefix that a snapshot must not contradict ([Config.retainedHead]).
 func latestCertifiedHead(v *fsm.View) (checkpoint.TreeHead, error) {
-	seal, _, err := v.LatestCertificate()
-	if err != nil || seal == nil {
+	unsigned, _, err := v.LatestCertificate()
+	if err != nil || unsigned == nil {
 		return checkpoint.TreeHead{}, err
 	}
-	return checkpoint.HeadOf(seal.Checkpoint()), nil
+	return checkpoint.HeadOf(unsigned.Checkpoint()), nil
 }
 
 // firstHash returns the index of the first leaf hash that a snapshot import must fetch, so that it can be compared with

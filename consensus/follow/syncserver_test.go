@@ -37,7 +37,7 @@ func TestServer_EnforcesAccessAndTimeoutsForStateSync(t *testing.T) {
 		}
 
 		// Pruning overtakes a stream of entries.
-		slow := ask(requestBody{From: 1, SealsFrom: 1}, "a")
+		slow := ask(requestBody{From: 1, CheckpointsFrom: 1}, "a")
 		o.advanceHorizon().prune()
 		_, err := readFrame(slow)
 		check.NoError(t, err)

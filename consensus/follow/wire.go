@@ -51,9 +51,9 @@ type requestBody struct {
 	Region     string `cbor:"1,keyasint"`
 	From       int64  `cbor:"2,keyasint"` // index of the first entry
 	EntriesMax int64  `cbor:"4,keyasint"` // 0: unlimited
-	// SealsFrom is the minimum size of the first checkpoint. It is not a checkpoint number, because followers number
-	// their own checkpoints: a restored one has only some of them.
-	SealsFrom int64 `cbor:"5,keyasint,omitempty"`
+	// CheckpointsFrom is the minimum size of the first checkpoint. It is not a checkpoint number, because followers
+	// number their own checkpoints: a restored one has only some of them.
+	CheckpointsFrom int64 `cbor:"5,keyasint,omitempty"`
 	// DocumentDigest is the digest of the federation document that the follower has.
 	DocumentDigest []byte `cbor:"6,keyasint,omitempty"`
 	// PrefersSnapshot asks the server to respond as if it had pruned all entries that its latest snapshot replaces.
@@ -74,7 +74,7 @@ func (r *requestBody) check() error {
 			ErrMalformed, regionBytesMax, len(r.Region))
 	}
 
-	for _, n := range []int64{r.From, r.EntriesMax, r.SealsFrom} {
+	for _, n := range []int64{r.From, r.EntriesMax, r.CheckpointsFrom} {
 		if n < 0 || n > merkle.SizeMax {
 			return fmt.Errorf("%w: %d is not a valid index or count", ErrMalformed, n)
 		}
@@ -85,9 +85,9 @@ func (r *requestBody) check() error {
 	}
 
 	// A checkpoint is sent right after its last entry, so none can precede the first entry.
-	if r.SealsFrom < r.From {
+	if r.CheckpointsFrom < r.From {
 		return fmt.Errorf("%w: checkpoints of at least %d entries requested with entries from %d onward",
-			ErrMalformed, r.SealsFrom, r.From)
+			ErrMalformed, r.CheckpointsFrom, r.From)
 	}
 	if r.Snapshot != nil {
 		return r.Snapshot.check()
@@ -98,7 +98,7 @@ func (r *requestBody) check() error {
 // Kinds of frames.
 const (
 	frameEntries     = 1
-	frameSeal        = 2
+	frameCheckpoint  = 2
 	frameHeartbeat   = 3
 	frameRefusal     = 4
 	frameDocument    = 5
@@ -120,16 +120,16 @@ const (
 // frame is a message from the server. Every frame of a ledger stream also carries the server's status at the time when
 // it was built.
 type frame struct {
-	Kind       uint8     `cbor:"1,keyasint"`
-	Size       int64     `cbor:"2,keyasint"`           // entries that the server has
-	Seals      int64     `cbor:"3,keyasint"`           // checkpoints that it has
-	TimeMillis int64     `cbor:"4,keyasint"`           // log time of its last entry, Unix milliseconds; 0 without one
-	AgeMillis  int64     `cbor:"5,keyasint"`           // staleness of the server's copy of the ledger
-	First      int64     `cbor:"6,keyasint,omitempty"` // index of the first entry
-	Entries    [][]byte  `cbor:"7,keyasint,omitempty"`
-	Seal       *wireSeal `cbor:"8,keyasint,omitempty"`
-	Code       string    `cbor:"9,keyasint,omitempty"`
-	Detail     string    `cbor:"10,keyasint,omitempty"`
+	Kind            uint8           `cbor:"1,keyasint"`
+	Size            int64           `cbor:"2,keyasint"`           // entries that the server has
+	CheckpointCount int64           `cbor:"3,keyasint"`           // checkpoints that it has
+	TimeMillis      int64           `cbor:"4,keyasint"`           // log time of its last entry, or 0
+	AgeMillis       int64           `cbor:"5,keyasint"`           // staleness of the server's copy of the ledger
+	First           int64           `cbor:"6,keyasint,omitempty"` // index of the first entry
+	Entries         [][]byte        `cbor:"7,keyasint,omitempty"`
+	Checkpoint      *wireCheckpoint `cbor:"8,keyasint,omitempty"`
+	Code            string          `cbor:"9,keyasint,omitempty"`
+	Detail          string          `cbor:"10,keyasint,omitempty"`
 	// Root covers the entries before the first requested one. Only the first frame has it. Among refusals, only
 	// refusedPruned may have it.
 	Root []byte `cbor:"20,keyasint,omitempty"`
@@ -164,12 +164,12 @@ func (f *frame) EncodedBytesMost() int {
 	return n
 }
 
-// wireSeal is a checkpoint with its hashes as slices, so that their lengths can be checked. The CBOR decoder silently
-// truncates or pads Go arrays.
-type wireSeal struct {
+// wireCheckpoint is a checkpoint with its hashes as slices, so that their lengths can be checked. The CBOR decoder
+// silently truncates or pads Go arrays.
+type wireCheckpoint struct {
 	_              struct{} `cbor:",toarray"`
 	Number         int64
-	Origin         string
+	OriginLine     string
 	Size           int64
 	Root           []byte
 	State          []byte
@@ -178,24 +178,24 @@ type wireSeal struct {
 	DocumentDigest []byte
 }
 
-func newWireSeal(s *entry.Seal) *wireSeal {
-	return &wireSeal{
-		Number: s.Number, Origin: s.Origin, Size: s.Size, Root: s.Root[:], State: s.State[:],
+func newWireCheckpoint(s *entry.UnsignedCheckpoint) *wireCheckpoint {
+	return &wireCheckpoint{
+		Number: s.Number, OriginLine: s.OriginLine, Size: s.Size, Root: s.Root[:], State: s.State[:],
 		TimeMillis: s.TimeMillis, Document: s.Document, DocumentDigest: s.DocumentDigest[:],
 	}
 }
 
-// toSeal converts w from its wire form to a checkpoint. w must have passed check, because a short hash would panic.
-func (w *wireSeal) toSeal() *entry.Seal {
-	return &entry.Seal{
-		Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
+// decode converts w from its wire form to a checkpoint. w must have passed check, because a short hash would panic.
+func (w *wireCheckpoint) decode() *entry.UnsignedCheckpoint {
+	return &entry.UnsignedCheckpoint{
+		Number: w.Number, OriginLine: w.OriginLine, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
 		TimeMillis: w.TimeMillis, Document: w.Document, DocumentDigest: [32]byte(w.DocumentDigest),
 	}
 }
 
 // check returns [ErrMalformed] if a number is out of range, or if a hash or the origin line, which names the ledger,
 // has an invalid length.
-func (w *wireSeal) check() error {
+func (w *wireCheckpoint) check() error {
 	switch {
 	case !inRange(w.Number, 0, merkle.SizeMax-1),
 		!inRange(w.Size, 1, merkle.SizeMax),
@@ -205,8 +205,8 @@ func (w *wireSeal) check() error {
 			ErrMalformed, w.Number, w.Size, w.TimeMillis, w.Document)
 	case len(w.Root) != 32 || len(w.State) != 32 || len(w.DocumentDigest) != 32:
 		return fmt.Errorf("%w: checkpoint hash must be 32 bytes", ErrMalformed)
-	case len(w.Origin) == 0 || len(w.Origin) > originBytesMax:
-		return fmt.Errorf("%w: invalid checkpoint origin line of %d bytes", ErrMalformed, len(w.Origin))
+	case len(w.OriginLine) == 0 || len(w.OriginLine) > originBytesMax:
+		return fmt.Errorf("%w: invalid checkpoint origin line of %d bytes", ErrMalformed, len(w.OriginLine))
 	}
 	return nil
 }
@@ -220,13 +220,13 @@ func (f *frame) check() error {
 	mayHaveRoot := f.Kind != frameRefusal || f.Code == refusedPruned
 	switch {
 	case !inRange(f.Size, 0, merkle.SizeMax),
-		!inRange(f.Seals, 0, f.Size),
+		!inRange(f.CheckpointCount, 0, f.Size),
 		!inRange(f.TimeMillis, 0, logTimeMillisMax),
 		!inRange(f.AheadMillis, 0, f.TimeMillis),
 		!inRange(f.AgeMillis, 0, ageMillisMax):
 		return fmt.Errorf("%w: invalid peer status (%d entries, %d checkpoints, log time %d, "+
 			"ahead by %d ms, age %d ms)",
-			ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
+			ErrMalformed, f.Size, f.CheckpointCount, f.TimeMillis, f.AheadMillis, f.AgeMillis)
 	case !f.fieldsMatchKind():
 		return fmt.Errorf("%w: frame of kind %d contains fields of another kind", ErrMalformed, f.Kind)
 	case f.Root != nil && (len(f.Root) != 32 || !mayHaveRoot):
@@ -236,13 +236,13 @@ func (f *frame) check() error {
 	switch f.Kind {
 	case frameEntries:
 		return f.checkEntries()
-	case frameSeal:
-		if err := f.Seal.check(); err != nil {
+	case frameCheckpoint:
+		if err := f.Checkpoint.check(); err != nil {
 			return err
 		}
-		if f.Seal.Size > f.Size || f.Seal.Number >= f.Seals {
+		if f.Checkpoint.Size > f.Size || f.Checkpoint.Number >= f.CheckpointCount {
 			return fmt.Errorf("%w: checkpoint %d of size %d from a peer that has %d checkpoints and %d entries",
-				ErrMalformed, f.Seal.Number, f.Seal.Size, f.Seals, f.Size)
+				ErrMalformed, f.Checkpoint.Number, f.Checkpoint.Size, f.CheckpointCount, f.Size)
 		}
 	case frameHeartbeat, frameCertificate:
 	case frameDocument:
@@ -266,7 +266,7 @@ func (f *frame) check() error {
 // fieldsMatchKind reports whether a frame has the content of its kind, and no field of another kind.
 func (f *frame) fieldsMatchKind() bool {
 	entriesOK := len(f.Entries) == 0 && f.First == 0
-	sealOK := f.Seal == nil
+	checkpointOK := f.Checkpoint == nil
 	refusalOK := f.Code == "" && f.Detail == ""
 	documentOK := len(f.Document) == 0 && f.DocumentFrom == 0 && f.DocumentSize == 0
 	partOK := (f.Part != nil) == (f.Kind == frameSnapshot)
@@ -276,8 +276,8 @@ func (f *frame) fieldsMatchKind() bool {
 	switch f.Kind {
 	case frameEntries:
 		entriesOK = len(f.Entries) > 0
-	case frameSeal:
-		sealOK = f.Seal != nil
+	case frameCheckpoint:
+		checkpointOK = f.Checkpoint != nil
 	case frameRefusal:
 		refusalOK = f.Code != ""
 
@@ -289,7 +289,7 @@ func (f *frame) fieldsMatchKind() bool {
 		documentOK = len(f.Document) > 0
 	}
 
-	ledgerOK := entriesOK && sealOK && documentOK && certificateOK
+	ledgerOK := entriesOK && checkpointOK && documentOK && certificateOK
 	return ledgerOK && refusalOK && partOK && batchOK
 }
 

@@ -15,11 +15,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func sampleSeal() *wireSeal {
+func sampleCheckpoint() *wireCheckpoint {
 	h := bytes.Repeat([]byte{7}, 32)
-	return &wireSeal{
+	return &wireCheckpoint{
 		Number:         1,
-		Origin:         "f/a",
+		OriginLine:     "f/a",
 		Size:           5,
 		Root:           h,
 		State:          h,
@@ -33,15 +33,15 @@ func sampleSeal() *wireSeal {
 func validFrames() []frame {
 	return []frame{
 		{
-			Kind:       frameEntries,
-			Size:       9,
-			Seals:      2,
-			TimeMillis: logStart,
-			AgeMillis:  5,
-			First:      7,
-			Entries:    [][]byte{{1}, {2, 3}},
+			Kind:            frameEntries,
+			Size:            9,
+			CheckpointCount: 2,
+			TimeMillis:      logStart,
+			AgeMillis:       5,
+			First:           7,
+			Entries:         [][]byte{{1}, {2, 3}},
 		},
-		{Kind: frameSeal, Size: 9, Seals: 2, TimeMillis: logStart, Seal: sampleSeal()},
+		{Kind: frameCheckpoint, Size: 9, CheckpointCount: 2, TimeMillis: logStart, Checkpoint: sampleCheckpoint()},
 		{Kind: frameHeartbeat},
 		{Kind: frameHeartbeat, Root: bytes.Repeat([]byte{9}, 32)},
 		{Kind: frameRefusal, Size: 9, Code: refusedBeyond, Detail: "behind"},
@@ -65,8 +65,8 @@ func TestFrame_RoundTrips(t *testing.T) {
 		}
 	}
 
-	s := sampleSeal().toSeal()
-	if got := newWireSeal(s); !reflect.DeepEqual(got, sampleSeal()) {
+	s := sampleCheckpoint().decode()
+	if got := newWireCheckpoint(s); !reflect.DeepEqual(got, sampleCheckpoint()) {
 		t.Errorf("a seal became %+v", got)
 	}
 }
@@ -98,7 +98,7 @@ func TestFrame_EnforcesLimits(t *testing.T) {
 		},
 		{"negative first", frame{Kind: frameEntries, Size: 1, First: -1, Entries: dummyEntries(1)}, false},
 		{"negative size", frame{Kind: frameHeartbeat, Size: -1}, false},
-		{"more seals than entries", frame{Kind: frameHeartbeat, Size: 3, Seals: 4}, false},
+		{"more seals than entries", frame{Kind: frameHeartbeat, Size: 3, CheckpointCount: 4}, false},
 		{"oldest", frame{Kind: frameHeartbeat, AgeMillis: ageMillisMax}, true},
 		{"too old", frame{Kind: frameHeartbeat, AgeMillis: ageMillisMax + 1}, false},
 		{"negative age", frame{Kind: frameHeartbeat, AgeMillis: -1}, false},
@@ -151,10 +151,10 @@ func TestFrame_EnforcesLimits(t *testing.T) {
 		{"first of no entries", frame{Kind: frameHeartbeat, First: 1}, false},
 		{
 			"seal of more entries than the ledger has",
-			frame{Kind: frameSeal, Size: 4, Seals: 2, Seal: sampleSeal()},
+			frame{Kind: frameCheckpoint, Size: 4, CheckpointCount: 2, Checkpoint: sampleCheckpoint()},
 			false,
 		},
-		{"seal beyond the last", frame{Kind: frameSeal, Size: 9, Seals: 1, Seal: sampleSeal()}, false},
+		{"seal beyond the last", frame{Kind: frameCheckpoint, Size: 9, CheckpointCount: 1, Checkpoint: sampleCheckpoint()}, false},
 	} {
 		if _, err := readFrame(bytes.NewReader(mustEncode(t, &c.f))); (err == nil) != c.ok || err != nil && !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", c.name, err)
@@ -174,26 +174,26 @@ func dummyEntries(n int) [][]byte {
 	return entries
 }
 
-func TestWireSeal_EnforcesLimits(t *testing.T) {
-	for name, change := range map[string]func(*wireSeal){
-		"number":      func(w *wireSeal) { w.Number = -1 },
-		"size":        func(w *wireSeal) { w.Size = 0 },
-		"large size":  func(w *wireSeal) { w.Size = merkle.SizeMax + 1 },
-		"time":        func(w *wireSeal) { w.TimeMillis = -1 },
-		"document":    func(w *wireSeal) { w.Document = -1 },
-		"root":        func(w *wireSeal) { w.Root = nil },
-		"state":       func(w *wireSeal) { w.State = make([]byte, 33) },
-		"digest":      func(w *wireSeal) { w.DocumentDigest = make([]byte, 31) },
-		"origin":      func(w *wireSeal) { w.Origin = "" },
-		"long origin": func(w *wireSeal) { w.Origin = strings.Repeat("a", originBytesMax+1) },
+func TestWireCheckpoint_EnforcesLimits(t *testing.T) {
+	for name, change := range map[string]func(*wireCheckpoint){
+		"number":      func(w *wireCheckpoint) { w.Number = -1 },
+		"size":        func(w *wireCheckpoint) { w.Size = 0 },
+		"large size":  func(w *wireCheckpoint) { w.Size = merkle.SizeMax + 1 },
+		"time":        func(w *wireCheckpoint) { w.TimeMillis = -1 },
+		"document":    func(w *wireCheckpoint) { w.Document = -1 },
+		"root":        func(w *wireCheckpoint) { w.Root = nil },
+		"state":       func(w *wireCheckpoint) { w.State = make([]byte, 33) },
+		"digest":      func(w *wireCheckpoint) { w.DocumentDigest = make([]byte, 31) },
+		"origin":      func(w *wireCheckpoint) { w.OriginLine = "" },
+		"long origin": func(w *wireCheckpoint) { w.OriginLine = strings.Repeat("a", originBytesMax+1) },
 	} {
-		w := sampleSeal()
+		w := sampleCheckpoint()
 		change(w)
 		if err := w.check(); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := sampleSeal().check(); err != nil {
+	if err := sampleCheckpoint().check(); err != nil {
 		t.Error(err)
 	}
 }
@@ -234,8 +234,8 @@ func FuzzReadFrame(f *testing.F) {
 			if got.Kind == frameBatch {
 				_ = got.toBatch()
 			}
-			if got.Kind == frameSeal {
-				_ = got.Seal.toSeal().Body()
+			if got.Kind == frameCheckpoint {
+				_ = got.Checkpoint.decode().Body()
 			}
 
 			again, err := readFrame(bytes.NewReader(mustEncode(t, got)))
@@ -249,7 +249,7 @@ func FuzzReadFrame(f *testing.F) {
 // FuzzReadRequest checks that any input gives a request within the limits, a refusal or an error.
 func FuzzReadRequest(f *testing.F) {
 	var good bytes.Buffer
-	if err := writeRequest(&good, &requestBody{Region: "a", From: 5, SealsFrom: 6, EntriesMax: 7}); err != nil {
+	if err := writeRequest(&good, &requestBody{Region: "a", From: 5, CheckpointsFrom: 6, EntriesMax: 7}); err != nil {
 		f.Fatal(err)
 	}
 

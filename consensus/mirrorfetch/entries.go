@@ -168,22 +168,22 @@ func (f *fetcher) offerDocument(ctx context.Context, from *remoteServer, digest 
 // certificate attaches to a stored checkpoint. If the ledger ends exactly at point and has no checkpoint there yet, it
 // first applies one, which compares the replayed state with the certified one.
 func (f *fetcher) recordCertificate(point *checkpoint.Checkpoint, note []byte) error {
-	last, err := fsm.Query(f.machine, (*fsm.View).LastSeal)
+	last, err := fsm.Query(f.machine, (*fsm.View).LastCheckpoint)
 	if err != nil {
 		return localError{err}
 	}
 
-	seal := &entry.Seal{
-		Origin: point.Origin, Size: point.Size, Root: point.Root, State: point.State,
+	unsigned := &entry.UnsignedCheckpoint{
+		OriginLine: point.OriginLine, Size: point.Size, Root: point.Root, State: point.State,
 		TimeMillis: point.TimeMillis, Document: point.Document, DocumentDigest: point.DocumentDigest,
 	}
 	if last != nil {
-		seal.Number = last.Number + 1
+		unsigned.Number = last.Number + 1
 	}
 
 	isSealed := last != nil && last.Size >= point.Size
 	if !isSealed && point.Size == f.machine.Size() {
-		if err := f.machine.ApplySeal(seal); err != nil {
+		if err := f.machine.ApplyCheckpoint(unsigned); err != nil {
 			return newReplayError(err)
 		}
 	}

@@ -118,13 +118,13 @@ func TestFetch_UsesCertificateThatNoMirrorRecorded(t *testing.T) {
 		d.origin.CertifyNextDay(2)
 		d.backUp()
 		d.appendUncertified()
-		seal := d.origin.Seal()
-		note := d.origin.Certify(seal)
+		unsigned := d.origin.Seal()
+		note := d.origin.Certify(unsigned)
 
-		d.others["b"].server.Certificate = func(string) (int64, []byte) { return seal.Size, note }
+		d.others["b"].server.Certificate = func(string) (int64, []byte) { return unsigned.Size, note }
 		d.others["b"].approve(d.key, "a")
-		if result, _ := d.fetch(d.config()); result.Entries != seal.Size {
-			t.Errorf("the fetch ended with %+v, want %d entries", result, seal.Size)
+		if result, _ := d.fetch(d.config()); result.Entries != unsigned.Size {
+			t.Errorf("the fetch ended with %+v, want %d entries", result, unsigned.Size)
 		}
 	})
 }
@@ -181,12 +181,12 @@ func TestFetch_RecoversDespiteLiar(t *testing.T) {
 		"it is region c":   onOffer(func(_ *recoveryFixture, o *offer) { o.Region = "c" }),
 		"c's voter is its": onOffer(func(d *recoveryFixture, o *offer) { o.Voters = []string{addressOf(d.origin.Fed, "c")} }),
 		"a longer certificate without a quorum": offering(func(d *recoveryFixture) []byte {
-			point := check.Must(d.origin.View().LastSeal()).Checkpoint()
+			point := check.Must(d.origin.View().LastCheckpoint()).Checkpoint()
 			point.Size += 100
 			return check.Must(checkpoint.Sign(point, d.origin.Fed.LogKeys["a"]))
 		}),
 		"a longer certificate with a bad signature": offering(func(d *recoveryFixture) []byte {
-			point := check.Must(d.origin.View().LastSeal()).Checkpoint()
+			point := check.Must(d.origin.View().LastCheckpoint()).Checkpoint()
 			point.Size += 100
 			return fsmtest.ForgeNote(testregion.Certify(d.t, d.origin.Fed, point))
 		}),

@@ -184,8 +184,8 @@ func (d *recoveryFixture) copyOfOrigin() *fsm.Machine {
 	entries, err := view.Ledger().Entries(0, math.MaxInt64, math.MaxInt)
 	check.NoError(d.t, err, machine.ApplyEntries(entries))
 
-	seal, note, err := view.LatestCertificate()
-	check.NoError(d.t, err, (&fetcher{machine: machine}).recordCertificate(seal.Checkpoint(), note))
+	unsigned, note, err := view.LatestCertificate()
+	check.NoError(d.t, err, (&fetcher{machine: machine}).recordCertificate(unsigned.Checkpoint(), note))
 	return machine
 }
 
@@ -277,8 +277,8 @@ func (d *recoveryFixture) growAndPrune(days int) {
 }
 
 // catchUpMirror brings a copy of the origin to a later certified checkpoint.
-func (d *recoveryFixture) catchUpMirror(mirror *fsm.Machine, seal *entry.Seal) {
-	entries, err := d.origin.View().Ledger().Entries(mirror.Size(), seal.Size, math.MaxInt)
+func (d *recoveryFixture) catchUpMirror(mirror *fsm.Machine, unsigned *entry.UnsignedCheckpoint) {
+	entries, err := d.origin.View().Ledger().Entries(mirror.Size(), unsigned.Size, math.MaxInt)
 	check.NoError(d.t, err, mirror.ApplyEntries(entries))
-	check.NoError(d.t, (&fetcher{machine: mirror}).recordCertificate(seal.Checkpoint(), d.origin.Certify(seal)))
+	check.NoError(d.t, (&fetcher{machine: mirror}).recordCertificate(unsigned.Checkpoint(), d.origin.Certify(unsigned)))
 }

@@ -200,12 +200,12 @@ func (s *Server) buildOffer(key federation.Key, origin string, head checkpoint.T
 // latestServableCertificate returns the latest certificate whose entries mirror has, and its tree head. That is either
 // the mirror's own latest one, or known, which the node has received by other means.
 func latestServableCertificate(mirror *fsm.View, known []byte) (note []byte, head checkpoint.TreeHead, err error) {
-	seal, note, err := mirror.LatestCertificate()
+	unsigned, note, err := mirror.LatestCertificate()
 	if err != nil {
 		return nil, head, err
 	}
-	if seal != nil {
-		head = checkpoint.HeadOf(seal.Checkpoint())
+	if unsigned != nil {
+		head = checkpoint.HeadOf(unsigned.Checkpoint())
 	}
 
 	// A mirror records a certificate only when the next frame arrives from the mirrored region. If that region has

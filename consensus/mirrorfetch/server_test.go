@@ -19,7 +19,7 @@ import (
 
 func TestServer_ServesOnlyApprovedRecovery(t *testing.T) {
 	origin := testregion.NewShortHistory(t, "a")
-	seal := origin.CertifyNextDay(3)
+	unsigned := origin.CertifyNextDay(3)
 	operators := origin.Fed.Operators
 	key := fsmtest.Key("recovery")
 	recoveryKey := fsmtest.Key("recovery key of a")
@@ -74,9 +74,9 @@ func TestServer_ServesOnlyApprovedRecovery(t *testing.T) {
 			check.NoError(t, err)
 
 			for _, req := range []request{
-				{Batch: &fsm.BatchRequest{Size: seal.Size}},
-				{Document: &seal.DocumentDigest},
-				{Snapshot: &filePosition{Size: seal.Size}},
+				{Batch: &fsm.BatchRequest{Size: unsigned.Size}},
+				{Document: &unsigned.DocumentDigest},
+				{Snapshot: &filePosition{Size: unsigned.Size}},
 			} {
 				req.Credential = test.credential
 				res, err := b.server.handleRequest(t.Context(), p2p.PeerID(test.caller.Public()), &req)
@@ -113,7 +113,7 @@ func TestApproval_RequiresRegionAndExpiry(t *testing.T) {
 // FuzzRequest checks that no request with a valid credential, but without an approval, gets entries.
 func FuzzRequest(f *testing.F) {
 	origin := testregion.NewShortHistory(f, "a")
-	seal := origin.CertifyNextDay(3)
+	unsigned := origin.CertifyNextDay(3)
 	b := newMirrorHolder(f, "b", origin.Machine)
 	approved := fsmtest.Key("approved")
 	b.approve(approved, "a")
@@ -122,10 +122,10 @@ func FuzzRequest(f *testing.F) {
 		request{LedgerHead: &checkpoint.TreeHead{Size: 2}},
 		request{LedgerHead: &checkpoint.TreeHead{Size: -1}},
 		request{Adoption: 2},
-		request{Voucher: &voucherRequest{Version: 1, Checkpoint: seal.Body()}},
-		request{Batch: &fsm.BatchRequest{From: 1, First: 2, Size: seal.Size, Edge: true}},
-		request{Document: &seal.DocumentDigest},
-		request{Snapshot: &filePosition{Size: seal.Size, Offset: -1}},
+		request{Voucher: &voucherRequest{Version: 1, Checkpoint: unsigned.Body()}},
+		request{Batch: &fsm.BatchRequest{From: 1, First: 2, Size: unsigned.Size, Edge: true}},
+		request{Document: &unsigned.DocumentDigest},
+		request{Snapshot: &filePosition{Size: unsigned.Size, Offset: -1}},
 	)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var req request

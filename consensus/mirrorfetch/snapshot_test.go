@@ -57,8 +57,8 @@ func TestFetch_RecoversFromPrunedMirrors(t *testing.T) {
 				had := d.origin.CertifyNextDay(2).Size
 				d.backUp()
 				d.growAndPrune(test.days)
-				seal := d.origin.CertifyNextDay(1)
-				d.catchUpMirror(d.others["c"].mirror, seal)
+				unsigned := d.origin.CertifyNextDay(1)
+				d.catchUpMirror(d.others["c"].mirror, unsigned)
 				d.others["b"].approve(d.key, "a")
 
 				cfg := d.config()
@@ -141,8 +141,8 @@ func TestFetch_RejectsVouchedSnapshotWithBadSignature(t *testing.T) {
 				d.growAndPrune(4)
 
 				d.appendUncertified()
-				seal := d.origin.Seal()
-				d.origin.Apply(fsm.EncodeCertify(seal.Number, sign(d.origin.Certify(seal))))
+				unsigned := d.origin.Seal()
+				d.origin.Apply(fsm.EncodeCertify(unsigned.Number, sign(d.origin.Certify(unsigned))))
 				b := d.others["b"]
 				b.snapshots = snapshot.NewDir(t.TempDir())
 				check.Must(b.snapshots.Update(t.Context(), d.origin.Machine))

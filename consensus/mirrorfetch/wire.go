@@ -51,7 +51,7 @@ func Sign(doc *federation.Document, origin string, peerKey federation.Key, opera
 // credentialMessage returns the bytes that an operator signs for a [Credential]. They name no version of the federation
 // document, because the recovering region may not know the active one.
 func credentialMessage(doc *federation.Document, origin string, peerKey federation.Key) []byte {
-	return fmt.Appendf(nil, "bizra-mirror-request/v1\n%s\n%v\n", checkpoint.Origin(doc.Name, origin), peerKey)
+	return fmt.Appendf(nil, "bizra-mirror-request/v1\n%s\n%v\n", checkpoint.OriginLine(doc.Name, origin), peerKey)
 }
 
 // verify returns an error unless the credential is signed for peerKey, by an operator or the recovery key of its

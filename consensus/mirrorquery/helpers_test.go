@@ -16,9 +16,9 @@ import (
 type testVoter struct {
 	*Service
 
-	own    *testregion.Region
-	mirror *fsm.Machine
-	seals  []*checkpoint.Checkpoint
+	own         *testregion.Region
+	mirror      *fsm.Machine
+	checkpoints []*checkpoint.Checkpoint
 }
 
 // vote casts the region's first vote.
@@ -55,7 +55,7 @@ func newTestVoter(t testing.TB) *testVoter {
 	origin := testregion.NewShortHistory(t, "b")
 	v := &testVoter{own: testregion.New(t, origin.Fed, "c"), mirror: origin.Machine}
 	for sessions := range 3 {
-		v.seals = append(v.seals, origin.CertifyNextDay(1+sessions).Checkpoint())
+		v.checkpoints = append(v.checkpoints, origin.CertifyNextDay(1+sessions).Checkpoint())
 	}
 
 	v.Service = &Service{Region: "c", CosignKey: func() (pci.Signer, error) { return v.own.Fed.Cosign["c"], nil }}

@@ -21,8 +21,8 @@ import (
 func TestService_ToleratesByzantineAndSilentVoters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		honest := newTestVoter(t)
-		seals := honest.seals
-		honest.vote(t, seals[2])
+		checkpoints := honest.checkpoints
+		honest.vote(t, checkpoints[2])
 
 		nodes := testhosts.InMemory(t, 5, 0).Nodes
 		serve := func(n *testhosts.Node, delay time.Duration, handle func(context.Context, *request) (*response, error)) {
@@ -49,7 +49,7 @@ func TestService_ToleratesByzantineAndSilentVoters(t *testing.T) {
 			return map[peer.ID][]string{nodes[1].ID(): {"b"}, nodes[2].ID(): {"c"}, nodes[3].ID(): {"d"}}
 		}
 
-		first, last := checkpoint.HeadOf(seals[0]), checkpoint.HeadOf(seals[2])
+		first, last := checkpoint.HeadOf(checkpoints[0]), checkpoint.HeadOf(checkpoints[2])
 		if proof, found := client.Proof(t.Context(), "b", last, first); !found || !checkpoint.Consistent(first, last, proof) {
 			t.Errorf("got the proof %v, found: %t; want that of the honest voter", proof, found)
 		}
@@ -61,7 +61,7 @@ func TestService_ToleratesByzantineAndSilentVoters(t *testing.T) {
 
 		var vouching []string
 		began := time.Now()
-		client.Vouchers(t.Context(), 1, seals[1], func(voucher certificate.Voucher) bool {
+		client.Vouchers(t.Context(), 1, checkpoints[1], func(voucher certificate.Voucher) bool {
 			vouching = append(vouching, voucher.Region)
 			return voucher.Basis == certificate.ActiveKeys
 		})
@@ -73,19 +73,19 @@ func TestService_ToleratesByzantineAndSilentVoters(t *testing.T) {
 
 func FuzzAnswer(f *testing.F) {
 	service := newTestVoter(f)
-	seals := service.seals
-	service.vote(f, seals[2])
+	checkpoints := service.checkpoints
+	service.vote(f, checkpoints[2])
 
-	f.Add(seals[0].Body(), int64(0), int64(0))
-	f.Add([]byte{}, seals[0].Size, seals[1].Size)
+	f.Add(checkpoints[0].Body(), int64(0), int64(0))
+	f.Add([]byte{}, checkpoints[0].Size, checkpoints[1].Size)
 	f.Add([]byte{}, int64(-1), int64(1<<62))
 
 	f.Fuzz(func(t *testing.T, body []byte, from, to int64) {
-		heads := [2]checkpoint.TreeHead{{Size: from, Root: seals[0].Root}, {Size: to, Root: seals[1].Root}}
+		heads := [2]checkpoint.TreeHead{{Size: from, Root: checkpoints[0].Root}, {Size: to, Root: checkpoints[1].Root}}
 		res, err := service.handleRequest(t.Context(), &request{Version: 1, Checkpoint: body, Origin: "b", Heads: heads})
 
 		isSealed := func(c *checkpoint.Checkpoint) bool { return string(c.Body()) == string(body) }
-		if err == nil && res.Signature != nil && !slices.ContainsFunc(seals, isSealed) {
+		if err == nil && res.Signature != nil && !slices.ContainsFunc(checkpoints, isSealed) {
 			t.Errorf("the voter vouches for %q", body)
 		}
 	})

@@ -123,7 +123,7 @@ func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpo
 	// ignored.
 	fromMirror := func(mirror *fsm.View) error {
 		verifications, err := mirror.Verifications()
-		if err == nil && hasSeal(mirror, point) {
+		if err == nil && hasCheckpoint(mirror, point) {
 			version = max(version, verifications.VersionAt(point.Size))
 		}
 		return err
@@ -144,7 +144,7 @@ func (s *Service) verifiedVersion(ctx context.Context, point *checkpoint.Checkpo
 // for (cosigned) counts under the version that it names.
 func (s *Service) verifiedVersionInOwnState(own *fsm.View, point *checkpoint.Checkpoint) (version int64, err error) {
 	origin := point.Region()
-	if origin == s.Region && hasSeal(own, point) {
+	if origin == s.Region && hasCheckpoint(own, point) {
 		return fsm.AnyVersion, nil
 	}
 
@@ -187,14 +187,14 @@ func isJustReadmitted(own *fsm.View, name string) (bool, error) {
 	return isListed && origin.Keeps.Entries > 0 && len(lock.Votes) == 0, nil
 }
 
-// hasSeal reports whether the ledger in v has a checkpoint that equals point. A read error counts as false.
-func hasSeal(v *fsm.View, point *checkpoint.Checkpoint) bool {
+// hasCheckpoint reports whether the ledger in v has a checkpoint that equals point. A read error counts as false.
+func hasCheckpoint(v *fsm.View, point *checkpoint.Checkpoint) bool {
 	// Find the first checkpoint of at least that size. If there is none, number is the count of checkpoints.
-	number, err := v.SealCovering(point.Size)
-	if err != nil || number == v.Seals() {
+	number, err := v.CheckpointCovering(point.Size)
+	if err != nil || number == v.CheckpointCount() {
 		return false
 	}
 
-	seal, err := v.SealAt(number)
-	return err == nil && *seal.Checkpoint() == *point
+	unsigned, err := v.CheckpointAt(number)
+	return err == nil && *unsigned.Checkpoint() == *point
 }

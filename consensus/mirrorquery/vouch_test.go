@@ -27,25 +27,25 @@ func TestVouch_CoversOnlyStatesThatRegionVerified(t *testing.T) {
 	v.own.AdoptNewKeys("d")
 	v.own.AdoptNewKeys("d")
 
-	v.wantVoucher(t, "a seal of a replayed mirror", v.seals[0], certificate.ActiveKeys)
-	v.wantVoucher(t, "another state", withOtherState(v.seals[0]), noVoucher)
+	v.wantVoucher(t, "a seal of a replayed mirror", v.checkpoints[0], certificate.ActiveKeys)
+	v.wantVoucher(t, "another state", withOtherState(v.checkpoints[0]), noVoucher)
 	v.wantVoucher(t, "an own seal", own, certificate.ActiveKeys)
 	v.wantVoucher(t, "an own seal with another state", withOtherState(own), noVoucher)
 
 	v.mirror = nil
 	v.own.Accept(v.own.Fed.Operator("c", v.own.Now).Sign(action.RegionConfirm, map[string]any{
 		"region": "c", "document": fmt.Sprintf("%x", v.own.Document().Digest()), "origin": "b",
-		"state": checkpoint.StateIDOf(v.seals[1]).String(),
+		"state": checkpoint.StateIDOf(v.checkpoints[1]).String(),
 	}, ""))
-	v.wantVoucher(t, "a confirmed state", v.seals[1], certificate.ActiveKeys)
-	v.wantVoucher(t, "another state than the confirmed one", withOtherState(v.seals[1]), noVoucher)
-	v.wantVoucher(t, "an earlier seal", v.seals[0], noVoucher)
+	v.wantVoucher(t, "a confirmed state", v.checkpoints[1], certificate.ActiveKeys)
+	v.wantVoucher(t, "another state than the confirmed one", withOtherState(v.checkpoints[1]), noVoucher)
+	v.wantVoucher(t, "an earlier seal", v.checkpoints[0], noVoucher)
 }
 
 func TestVouch_ExpiresAfterTwoKeyChanges(t *testing.T) {
 	v := newTestVoter(t)
 	first := v.own.Document()
-	voted, imported := v.seals[0], v.seals[2]
+	voted, imported := v.checkpoints[0], v.checkpoints[2]
 	verify := func(version, size int64) {
 		if err := v.mirror.RecordVerification(fsm.Verification{Version: version, Size: size}); err != nil {
 			t.Fatal(err)
@@ -88,37 +88,37 @@ func TestVouch_UsesSetAsideMirrorOnlyAfterReadmission(t *testing.T) {
 	aside := v.mirror
 	v.mirror = nil
 	v.ReadAside = func(_ context.Context, _ string, read func(*fsm.View) error) error { return fsm.WithView(aside, read) }
-	v.wantVoucher(t, "before the readmission", v.seals[1], noVoucher)
+	v.wantVoucher(t, "before the readmission", v.checkpoints[1], noVoucher)
 
 	v.own.Adopt(func(d *federation.Document) {
 		b, _ := d.Region("b")
 		b.Generation = d.Version
 		b.LogKey = fsmtest.Key("new log key").Public()
 		b.CosignKey = fsmtest.Key("new cosign key").Public()
-		b.Keeps = federation.LedgerPrefix{Entries: v.seals[1].Size, Root: v.seals[1].Root}
+		b.Keeps = federation.LedgerPrefix{Entries: v.checkpoints[1].Size, Root: v.checkpoints[1].Root}
 	})
-	v.wantVoucher(t, "a kept seal", v.seals[1], certificate.ActiveKeys)
-	v.wantVoucher(t, "another state", withOtherState(v.seals[1]), noVoucher)
+	v.wantVoucher(t, "a kept seal", v.checkpoints[1], certificate.ActiveKeys)
+	v.wantVoucher(t, "another state", withOtherState(v.checkpoints[1]), noVoucher)
 
-	next := *v.seals[1]
-	next.Origin = v.own.Document().Origin("b")
+	next := *v.checkpoints[1]
+	next.OriginLine = v.own.Document().OriginLine("b")
 	next.Document = v.own.Document().Version
 	next.DocumentDigest = v.own.Document().Digest()
 	v.own.Fed.LogKeys["b"] = fsmtest.Key("new log key")
 	v.own.Apply(fsm.EncodeTakeLocks(next.Document, nil))
 	v.vote(t, &next)
-	v.wantVoucher(t, "after a vote for the new generation", v.seals[1], noVoucher)
+	v.wantVoucher(t, "after a vote for the new generation", v.checkpoints[1], noVoucher)
 }
 
 func TestVouch_RefusesUnknownCheckpoint(t *testing.T) {
 	v := newTestVoter(t)
 	for name, change := range map[string]func(*checkpoint.Checkpoint){
-		"an unlisted region":         func(c *checkpoint.Checkpoint) { c.Origin += "x" },
+		"an unlisted region":         func(c *checkpoint.Checkpoint) { c.OriginLine += "x" },
 		"a size after the last seal": func(c *checkpoint.Checkpoint) { c.Size += 100 },
 		// This equals the confirmed state of a region whose operators have confirmed nothing.
-		"the zero state": func(c *checkpoint.Checkpoint) { *c = checkpoint.Checkpoint{Origin: c.Origin} },
+		"the zero state": func(c *checkpoint.Checkpoint) { *c = checkpoint.Checkpoint{OriginLine: c.OriginLine} },
 	} {
-		point := *v.seals[0]
+		point := *v.checkpoints[0]
 		change(&point)
 		if version, err := v.verifiedVersion(t.Context(), &point); version != 0 || err != nil {
 			t.Errorf("%s is verified under version %d (%v), want 0 and no error", name, version, err)
@@ -132,5 +132,5 @@ func TestVouch_RefusesWithDamagedRecord(t *testing.T) {
 	if err := v.own.Store.Commit([]store.Write{{Key: confirmedStateOfB, Value: []byte{0xff}}}); err != nil {
 		t.Fatal(err)
 	}
-	v.wantVoucher(t, "a seal of the mirror", v.seals[0], noVoucher)
+	v.wantVoucher(t, "a seal of the mirror", v.checkpoints[0], noVoucher)
 }

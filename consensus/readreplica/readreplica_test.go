@@ -41,8 +41,8 @@ func newCertifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.N
 	t.Helper()
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	r.Session(agent, "s")
-	seal := r.Seal()
-	cert := attest.NewCertificate{Origin: "a", Size: seal.Size, Note: r.Certify(seal)}
+	unsigned := r.Seal()
+	cert := attest.NewCertificate{Origin: "a", Size: unsigned.Size, Note: r.Certify(unsigned)}
 	return &fakeState{Machine: r.Machine}, func() attest.NewCertificate { return cert }
 }
 

@@ -46,12 +46,12 @@ func (s *followedState) OfferDocument(canonical []byte) error {
 	return s.State.OfferDocument(canonical)
 }
 
-// ApplySeal implements [follow.Replica]. Gossip may deliver a certificate before its checkpoint, when it cannot be
-// stored yet, so ApplySeal records the latest one after each checkpoint.
-func (s *followedState) ApplySeal(seal *entry.Seal) error {
+// ApplyCheckpoint implements [follow.Replica]. Gossip may deliver a certificate before its checkpoint, when it cannot
+// be stored yet, so ApplyCheckpoint records the latest one after each checkpoint.
+func (s *followedState) ApplyCheckpoint(unsigned *entry.UnsignedCheckpoint) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.State.ApplySeal(seal); err != nil {
+	if err := s.State.ApplyCheckpoint(unsigned); err != nil {
 		return err
 	}
 	return s.recordCertificateLocked(s.latestCertificate())

@@ -135,7 +135,7 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 		case 3:
 			if size := int64(len(f.s.Entries)); size != f.s.Sealed && !f.withholdSeals {
 				f.s.Sealed = size
-				results[i].Seal = &entry.Seal{Size: size}
+				results[i].Checkpoint = &entry.UnsignedCheckpoint{Size: size}
 			}
 			results[i].Sealed = f.s.Sealed
 		default:

@@ -437,8 +437,8 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 
 	// Announce checkpoints and certificates immediately: other regions wait until the followers have applied a seal,
 	// and the followers' clients wait for its certificate.
-	if result.Seal != nil {
-		r.seals.setInFlight(result.Seal)
+	if result.Checkpoint != nil {
+		r.seals.setInFlight(result.Checkpoint)
 		r.announceCommit()
 	}
 

@@ -90,10 +90,10 @@ func TestRealRegion_AttestsOnlyOnLeader(t *testing.T) {
 	c := newRealCluster(t)
 	l := c.awaitLeader()
 	c.mustOpenSession(l, c.fed.Agent("agent-1", time.Now().UnixMilli()), "s-first")
-	var seal *entry.Seal
+	var seal *entry.UnsignedCheckpoint
 	var err error
 	check.Eventually(t, check.Patience, "a seal", func() bool {
-		l.withView(t, func(v *fsm.View) { seal, err = v.SealAt(0) })
+		l.withView(t, func(v *fsm.View) { seal, err = v.CheckpointAt(0) })
 		return err == nil
 	})
 	for _, n := range c.nodes {
@@ -117,7 +117,7 @@ func TestRealRegion_AttestsOnlyOnLeader(t *testing.T) {
 	for _, n := range c.nodes {
 		check.Eventually(t, check.Patience, "all to have the certificate", func() (ok bool) {
 			n.withView(t, func(v *fsm.View) {
-				certified, err := v.Attestation().CertifiedSealCount()
+				certified, err := v.Attestation().CertifiedCheckpointCount()
 				ok = err == nil && certified == 1
 			})
 			return ok

@@ -24,10 +24,10 @@ type sealSchedule struct {
 
 	mu            sync.Mutex // guards the fields below
 	isPeriodicDue bool
-	wantedSize    int64       // ledger size for which a client waits; 0 once a seal is proposed for it
-	inFlight      *entry.Seal // the last checkpoint while it waits for its certificate, or nil
-	isProposing   bool        // a seal is claimed and being committed
-	proposedAt    time.Time   // of the last seal
+	wantedSize    int64                     // ledger size for which a client waits; 0 once a seal is proposed for it
+	inFlight      *entry.UnsignedCheckpoint // the last checkpoint while it waits for its certificate, or nil
+	isProposing   bool                      // a seal is claimed and being committed
+	proposedAt    time.Time                 // of the last seal
 }
 
 // RequestCertificate tells this leader that a client is waiting for a certificate that covers size ledger entries. The
@@ -136,7 +136,7 @@ func (r *Region) schedulePeriodicSeal() {
 }
 
 // setInFlight records the checkpoint that other regions have yet to certify, or nil if none is known.
-func (s *sealSchedule) setInFlight(seal *entry.Seal) {
+func (s *sealSchedule) setInFlight(seal *entry.UnsignedCheckpoint) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -20,8 +20,8 @@ import (
 
 const startMillis = 1_700_000_000_000
 
-func fakeDigest(number int64, body string) SealDigest {
-	return SealDigest{Number: number, Size: 10 * (number + 1), Body: sha256.Sum256([]byte(body))}
+func fakeDigest(number int64, body string) CheckpointDigest {
+	return CheckpointDigest{Number: number, Size: 10 * (number + 1), Body: sha256.Sum256([]byte(body))}
 }
 
 // sleep waits for d or until the context ends.

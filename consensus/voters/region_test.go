@@ -39,8 +39,8 @@ type liveNode struct {
 	region        *region.Region
 	statusClient  *StatusClient
 	queue         *submit.Queue
-	seals         *Seals
-	withheld      *Seals
+	comparer      *CheckpointComparer
+	withheld      *CheckpointComparer
 	voters        *Voters
 	started       atomic.Bool // Raft may call applied
 	ready         atomic.Bool // Raft has started
@@ -104,19 +104,19 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 	}
 	n.Voters.Store(&voters)
 	serveStatus(t, n, StatusConfig{Raft: l.region.Status, Read: l.readStale})
-	compare := SealsConfig{
-		Self:       n.ID(),
-		Voters:     func() []peer.ID { return RaftVoters(l.region.Configuration()) },
-		Read:       l.readStale,
-		GetSeals:   l.statusClient.Seals,
-		OnDiverged: func(d *Divergence) { l.diverged.Store(d) },
-		OnAgreed:   func(int64) {},
-		Logger:     quiet,
+	compare := ComparerConfig{
+		Self:           n.ID(),
+		Voters:         func() []peer.ID { return RaftVoters(l.region.Configuration()) },
+		Read:           l.readStale,
+		GetCheckpoints: l.statusClient.Checkpoints,
+		OnDiverged:     func(d *Divergence) { l.diverged.Store(d) },
+		OnAgreed:       func(int64) {},
+		Logger:         quiet,
 	}
 
-	l.seals = NewSeals(compare)
-	compare.Read, compare.GetSeals = WithheldReader(l.readStale), l.statusClient.Withheld
-	l.withheld = NewSeals(compare)
+	l.comparer = NewCheckpointComparer(compare)
+	compare.Read, compare.GetCheckpoints = WithheldReader(l.readStale), l.statusClient.Withheld
+	l.withheld = NewCheckpointComparer(compare)
 	keys := KeySender{
 		Host:          n.Host,
 		Region:        "a",
@@ -147,7 +147,7 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		t.Fatal(err)
 	}
 	l.closers = []func() error{
-		l.queue.Close, l.voters.Close, l.region.Close, l.seals.Close, l.withheld.Close, n.Host.Close,
+		l.queue.Close, l.voters.Close, l.region.Close, l.comparer.Close, l.withheld.Close, n.Host.Close,
 	}
 	t.Cleanup(l.close)
 	return l
@@ -221,8 +221,8 @@ func (l *liveNode) onApplied(_ uint64, r *fsm.Result) {
 	if !l.started.Load() {
 		return
 	}
-	if r.Seal != nil {
-		l.seals.Sealed()
+	if r.Checkpoint != nil {
+		l.comparer.Sealed()
 	}
 	if r.Withheld != nil {
 		l.withheld.Sealed()
@@ -369,12 +369,12 @@ func TestRegion_ReplacesVoterAndTransfersLeadership(t *testing.T) {
 				for _, l := range nodes {
 					var last int64
 					if err := staleReader(l.region)(t.Context(), func(v StateView) error {
-						last = v.Seals() - 1
+						last = v.CheckpointCount() - 1
 						return nil
 					}); err != nil {
 						t.Fatal(err)
 					}
-					if n, ok := l.seals.Agreed(); !ok || n != last {
+					if n, ok := l.comparer.Agreed(); !ok || n != last {
 						return false
 					}
 				}

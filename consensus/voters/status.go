@@ -24,31 +24,31 @@ import (
 
 // Limits of the messages of [p2p.ProtocolStatus].
 const (
-	statusLatestSeals      = 8 // latest checkpoints, which are always in a status
-	SealsPerRequestMax     = 8 // requested checkpoints
-	statusTextBytesMax     = 64
-	statusOptionsBytesMax  = 256
-	statusProbeBytesMax    = 1 << 10
-	statusRequestBytesMax  = 4 << 10
-	statusResponseBytesMax = 8 << 10
-	statusTimeout          = 5 * time.Second
-	statusPerPeerPerSec    = 250                    // the leader sends one request per checkpoint
-	sealWaitMax            = 100 * time.Millisecond // for a requested checkpoint that is not applied yet
-	statusPerPeerBurst     = 200
-	probePerSecond         = 1 // test connections that other nodes can make this one open
-	probeBurst             = 8
+	statusLatestCheckpoints  = 8 // latest checkpoints, which are always in a status
+	CheckpointsPerRequestMax = 8 // requested checkpoints
+	statusTextBytesMax       = 64
+	statusOptionsBytesMax    = 256
+	statusProbeBytesMax      = 1 << 10
+	statusRequestBytesMax    = 4 << 10
+	statusResponseBytesMax   = 8 << 10
+	statusTimeout            = 5 * time.Second
+	statusPerPeerPerSec      = 250                    // the leader sends one request per checkpoint
+	checkpointWaitMax        = 100 * time.Millisecond // for a requested checkpoint that is not applied yet
+	statusPerPeerBurst       = 200
+	probePerSecond           = 1 // test connections that other nodes can make this one open
+	probeBurst               = 8
 )
 
-// SealDigest is the digest of a checkpoint that a replica computed.
-type SealDigest struct {
+// CheckpointDigest is the digest of a checkpoint that a replica computed.
+type CheckpointDigest struct {
 	_      struct{} `cbor:",toarray"`
 	Number int64
 	Size   int64    // ledger entries that it covers
-	Body   [32]byte // SHA-256 of [entry.Seal.Body]
+	Body   [32]byte // SHA-256 of [entry.UnsignedCheckpoint.Body]
 }
 
-func digestOfSeal(number int64, s *entry.Seal) SealDigest {
-	return SealDigest{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
+func digestOfCheckpoint(number int64, s *entry.UnsignedCheckpoint) CheckpointDigest {
+	return CheckpointDigest{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
 }
 
 // NodeStatus is what a node reports about itself. It is not verified.
@@ -57,13 +57,13 @@ type NodeStatus struct {
 	ClockMillis int64  `cbor:"2,keyasint"`           // Unix time
 	Region      string `cbor:"3,keyasint"`
 	// Role is Follower, Candidate, Leader or Shutdown, or "" if Raft is not running.
-	Role         string       `cbor:"4,keyasint,omitempty"`
-	Phase        region.Phase `cbor:"5,keyasint,omitempty"`
-	AppliedIndex uint64       `cbor:"6,keyasint,omitempty"`  // in Raft's log
-	Entries      int64        `cbor:"7,keyasint,omitempty"`  // in the ledger
-	Seals        []SealDigest `cbor:"8,keyasint,omitempty"`  // the requested and the latest ones, by number
-	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // as leader, it would accept only operators' proofs
-	Withheld     []SealDigest `cbor:"10,keyasint,omitempty"` // the same for withheld checkpoints
+	Role         string             `cbor:"4,keyasint,omitempty"`
+	Phase        region.Phase       `cbor:"5,keyasint,omitempty"`
+	AppliedIndex uint64             `cbor:"6,keyasint,omitempty"`  // in Raft's log
+	Entries      int64              `cbor:"7,keyasint,omitempty"`  // in the ledger
+	Checkpoints  []CheckpointDigest `cbor:"8,keyasint,omitempty"`  // the requested and the latest ones, by number
+	DiskLow      bool               `cbor:"9,keyasint,omitempty"`  // as leader, it would accept only operators' proofs
+	Withheld     []CheckpointDigest `cbor:"10,keyasint,omitempty"` // the same for withheld checkpoints
 	// Recoveries is how often the region was recovered from one disk, as far as the node knows.
 	Recoveries   int64 `cbor:"11,keyasint,omitempty"`
 	StateVersion int64 `cbor:"13,keyasint,omitempty"` // latest that its program supports
@@ -97,11 +97,11 @@ type ProbeResult struct {
 }
 
 type statusRequest struct {
-	Seals    []int64      `cbor:"1,keyasint,omitempty"` // numbers of requested checkpoints
-	Withheld []int64      `cbor:"2,keyasint,omitempty"` // numbers of requested withheld checkpoints
-	Probe    bool         `cbor:"3,keyasint,omitempty"` // open a test connection to the requesting node
-	Process  *processInfo `cbor:"4,keyasint,omitempty"` // of the requesting node; see [DuplicateDetector]
-	Stop     *stopRequest `cbor:"5,keyasint,omitempty"`
+	Checkpoints []int64      `cbor:"1,keyasint,omitempty"` // numbers of requested checkpoints
+	Withheld    []int64      `cbor:"2,keyasint,omitempty"` // numbers of requested withheld checkpoints
+	Probe       bool         `cbor:"3,keyasint,omitempty"` // open a test connection to the requesting node
+	Process     *processInfo `cbor:"4,keyasint,omitempty"` // of the requesting node; see [DuplicateDetector]
+	Stop        *stopRequest `cbor:"5,keyasint,omitempty"`
 }
 
 // StatusConfig configures [ServeStatus].
@@ -198,13 +198,13 @@ func (c StatusConfig) probePeer(ctx context.Context, to peer.ID, limiter *rate.L
 // buildStatus returns this node's status, with the digests of the requested and the latest checkpoints, published and
 // withheld. [ServeStatus] adds the fields that depend on the requesting peer.
 func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (*NodeStatus, error) {
-	if n := max(len(request.Seals), len(request.Withheld)); n > SealsPerRequestMax {
-		detail := fmt.Sprintf("%d checkpoints requested (limit %d)", n, SealsPerRequestMax)
+	if n := max(len(request.Checkpoints), len(request.Withheld)); n > CheckpointsPerRequestMax {
+		detail := fmt.Sprintf("%d checkpoints requested (limit %d)", n, CheckpointsPerRequestMax)
 		return nil, &p2p.RemoteError{Code: "too-many", Detail: detail}
 	}
 
-	if len(request.Seals) > 0 && c.Changed != nil {
-		c.awaitSeal(ctx, request.Seals[0])
+	if len(request.Checkpoints) > 0 && c.Changed != nil {
+		c.awaitCheckpoint(ctx, request.Checkpoints[0])
 	}
 
 	raftStatus := c.Raft()
@@ -238,14 +238,14 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 	// A read error is ignored, because the first voters of a new region need each other's clock and bootstrap phase
 	// before they have a state.
 	err := c.Read(ctx, func(v StateView) (err error) {
-		status.Seals, err = readSealDigests(v, request.Seals)
+		status.Checkpoints, err = readCheckpointDigests(v, request.Checkpoints)
 		if err == nil {
-			status.Withheld, err = readSealDigests(withheldView{v}, request.Withheld)
+			status.Withheld, err = readCheckpointDigests(withheldView{v}, request.Withheld)
 		}
 		return err
 	})
 	if err != nil {
-		status.Seals = nil
+		status.Checkpoints = nil
 		status.Withheld = nil
 	}
 
@@ -253,10 +253,10 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 	return status, nil
 }
 
-// awaitSeal waits up to [sealWaitMax] until this node has applied a seal. The leader asks for this node's result as
-// soon as the checkpoint is committed, which this node learns at about the same time.
-func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
-	ctx, cancel := context.WithTimeout(ctx, sealWaitMax)
+// awaitCheckpoint waits up to [checkpointWaitMax] until this node has applied a seal. The leader asks for this node's
+// result as soon as the checkpoint is committed, which this node learns at about the same time.
+func (c StatusConfig) awaitCheckpoint(ctx context.Context, number int64) {
+	ctx, cancel := context.WithTimeout(ctx, checkpointWaitMax)
 	defer cancel()
 
 	for {
@@ -265,7 +265,7 @@ func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 
 		var applied bool
 		err := c.Read(ctx, func(v StateView) error {
-			applied = number < v.Seals()
+			applied = number < v.CheckpointCount()
 			return nil
 		})
 		if applied || err != nil {
@@ -280,26 +280,27 @@ func (c StatusConfig) awaitSeal(ctx context.Context, number int64) {
 	}
 }
 
-// readSealDigests returns the digests of the requested checkpoints and of the latest [statusLatestSeals], sorted by
-// number. Another voter compares them with its own. It omits checkpoints that this node does not have or has pruned.
-func readSealDigests(v StateView, requested []int64) ([]SealDigest, error) {
-	count := v.Seals()
+// readCheckpointDigests returns the digests of the requested checkpoints and of the latest [statusLatestCheckpoints],
+// sorted by number. Another voter compares them with its own. It omits checkpoints that this node does not have or has
+// pruned.
+func readCheckpointDigests(v StateView, requested []int64) ([]CheckpointDigest, error) {
+	count := v.CheckpointCount()
 	numbers := slices.Clone(requested)
-	for n := max(0, count-statusLatestSeals); n < count; n++ {
+	for n := max(0, count-statusLatestCheckpoints); n < count; n++ {
 		numbers = append(numbers, n)
 	}
 
 	slices.Sort(numbers)
-	var digests []SealDigest
+	var digests []CheckpointDigest
 	for _, n := range slices.Compact(numbers) {
-		seal, err := v.SealAt(n)
+		unsigned, err := v.CheckpointAt(n)
 		if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, merkle.ErrPruned) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		digests = append(digests, digestOfSeal(n, seal))
+		digests = append(digests, digestOfCheckpoint(n, unsigned))
 	}
 
 	return digests, nil
@@ -314,9 +315,9 @@ type StatusClient struct {
 }
 
 // Status requests a node's status. checkpoints are the numbers of those whose digests it should include, at most
-// [SealsPerRequestMax].
-func (c *StatusClient) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
-	return c.sendRequest(ctx, p, &statusRequest{Seals: seals})
+// [CheckpointsPerRequestMax].
+func (c *StatusClient) Status(ctx context.Context, p peer.ID, checkpoints ...int64) (*NodeStatus, error) {
+	return c.sendRequest(ctx, p, &statusRequest{Checkpoints: checkpoints})
 }
 
 // Probe asks a node to open a test connection to this one, and returns the result, which shows whether this node is
@@ -361,11 +362,11 @@ func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 		return fmt.Errorf("get status of %v: it belongs to region %.63q, not %q", p, s.Region, c.Region)
 	}
 
-	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusLatestSeals+SealsPerRequestMax
+	tooManyCheckpoints := max(len(s.Checkpoints), len(s.Withheld)) > statusLatestCheckpoints+CheckpointsPerRequestMax
 	textTooLong := max(len(s.Version), len(s.Role)) > statusTextBytesMax || len(s.Retention) > statusOptionsBytesMax
 	probeTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusProbeBytesMax
 	dateTooLong := s.Disk != nil && len(s.Disk.FullOn) > len(time.DateOnly)
-	tooLarge := tooManySeals || textTooLong || probeTooLong || dateTooLong
+	tooLarge := tooManyCheckpoints || textTooLong || probeTooLong || dateTooLong
 	if tooLarge || s.Phase > region.PhaseHasCommands {
 		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}

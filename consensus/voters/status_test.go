@@ -16,22 +16,22 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// newMachineWithSeals returns a machine with this many checkpoints. Each covers one more session.
-func newMachineWithSeals(t testing.TB, n *testhosts.Region, seals int) *testMachine {
+// newMachineWithCheckpoints returns a machine with this many checkpoints. Each covers one more session.
+func newMachineWithCheckpoints(t testing.TB, n *testhosts.Region, checkpoints int) *testMachine {
 	t.Helper()
 	m := newMachine(t, n.Fed)
 	agent := n.Fed.Agent("agent-1", startMillis)
-	for i := range seals {
+	for i := range checkpoints {
 		m.mustSubmit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": string(rune('a' + i))}, ""))
-		m.apply(t, n.Fed.Certify(m.apply(t, fsm.EncodeSeal())[0].Seal))
+		m.apply(t, n.Fed.Certify(m.apply(t, fsm.EncodeSeal())[0].Checkpoint))
 	}
 	return m
 }
 
-func TestStatus_ReportsRaftStateAndSeals(t *testing.T) {
+func TestStatus_ReportsRaftStateAndCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
-		m := newMachineWithSeals(t, net, 20)
+		m := newMachineWithCheckpoints(t, net, 20)
 		raftStatus := region.ReplicaStatus{Role: "Leader", Phase: region.PhaseHasCommands, AppliedIndex: 41, Entries: 21}
 		serveStatus(t, net.Nodes[0], StatusConfig{
 			Version: "v1.2.3",
@@ -53,11 +53,11 @@ func TestStatus_ReportsRaftStateAndSeals(t *testing.T) {
 			t.Errorf("clock %d", s.ClockMillis)
 		}
 		var numbers []int64
-		for _, sum := range s.Seals {
+		for _, sum := range s.Checkpoints {
 			numbers = append(numbers, sum.Number)
 			if err := m.read(t.Context(), func(v StateView) error {
-				seal, err := v.SealAt(sum.Number)
-				if err == nil && sum != digestOfSeal(sum.Number, seal) {
+				unsigned, err := v.CheckpointAt(sum.Number)
+				if err == nil && sum != digestOfCheckpoint(sum.Number, unsigned) {
 					t.Errorf("seal %d: %+v", sum.Number, sum)
 				}
 				return err
@@ -89,7 +89,7 @@ func TestStatus_ReportsClockWithoutState(t *testing.T) {
 		})
 		client := serveStatus(t, net.Nodes[1], StatusConfig{Read: none})
 		s, err := client.Status(t.Context(), net.Nodes[0].ID(), 0)
-		if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseBootstrap || len(s.Seals) != 0 {
+		if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseBootstrap || len(s.Checkpoints) != 0 {
 			t.Errorf("Status = %+v, %v; want a clock, PhaseBootstrap and no seals", s, err)
 		}
 	})
@@ -98,15 +98,15 @@ func TestStatus_ReportsClockWithoutState(t *testing.T) {
 func TestStatus_EnforcesLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
-		m := newMachineWithSeals(t, net, 1)
+		m := newMachineWithCheckpoints(t, net, 1)
 		serveStatus(t, net.Nodes[0], StatusConfig{Read: m.read})
 		client := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
-		_, err := client.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax+1)...)
+		_, err := client.Status(t.Context(), net.Nodes[0].ID(), make([]int64, CheckpointsPerRequestMax+1)...)
 		var remoteErr *p2p.RemoteError
 		if !errors.As(err, &remoteErr) || remoteErr.Code != "too-many" {
-			t.Errorf("%d seals asked for: %v", SealsPerRequestMax+1, err)
+			t.Errorf("%d seals asked for: %v", CheckpointsPerRequestMax+1, err)
 		}
-		if _, err := client.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax)...); err != nil {
+		if _, err := client.Status(t.Context(), net.Nodes[0].ID(), make([]int64, CheckpointsPerRequestMax)...); err != nil {
 			t.Error(err)
 		}
 		if _, err := ServeStatus(net.Nodes[0].Host, net.Nodes[0].Access, StatusConfig{Region: "a", Read: m.read, Version: strings.Repeat("v", statusTextBytesMax+1)}); err == nil {
@@ -115,7 +115,7 @@ func TestStatus_EnforcesLimits(t *testing.T) {
 
 		for name, s := range map[string]*NodeStatus{
 			"another region": {Region: "b"},
-			"too many seals": {Region: "a", Seals: make([]SealDigest, statusLatestSeals+SealsPerRequestMax+1)},
+			"too many seals": {Region: "a", Checkpoints: make([]CheckpointDigest, statusLatestCheckpoints+CheckpointsPerRequestMax+1)},
 			"a long role":    {Region: "a", Role: strings.Repeat("r", statusTextBytesMax+1)},
 			"no such phase":  {Region: "a", Phase: region.PhaseHasCommands + 1},
 		} {
@@ -129,7 +129,7 @@ func TestStatus_EnforcesLimits(t *testing.T) {
 func FuzzStatus(f *testing.F) {
 	testhosts.Seed(f, &NodeStatus{}, &NodeStatus{
 		Version: "v1", ClockMillis: 1, Region: "a", Role: "Leader", Phase: 3, AppliedIndex: 7, Entries: 8,
-		Seals: []SealDigest{fakeDigest(1, "x")}, Probe: &ProbeResult{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"},
+		Checkpoints: []CheckpointDigest{fakeDigest(1, "x")}, Probe: &ProbeResult{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"},
 	})
 	a := &StatusClient{Region: "a"}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -137,7 +137,7 @@ func FuzzStatus(f *testing.F) {
 		if p2p.Unmarshal(b, &s) != nil || a.validateStatus("peer", &s) != nil {
 			return
 		}
-		if s.Region != "a" || len(s.Seals) > statusLatestSeals+SealsPerRequestMax || len(s.Role) > statusTextBytesMax {
+		if s.Region != "a" || len(s.Checkpoints) > statusLatestCheckpoints+CheckpointsPerRequestMax || len(s.Role) > statusTextBytesMax {
 			t.Errorf("taken: %+v", s)
 		}
 	})

@@ -15,10 +15,10 @@ import (
 
 // StateView is a consistent view of the replicated state, such as [fsm.View].
 type StateView interface {
-	Seals() int64
-	SealAt(number int64) (*entry.Seal, error)
+	CheckpointCount() int64
+	CheckpointAt(number int64) (*entry.UnsignedCheckpoint, error)
 	Withheld() int64
-	WithheldAt(number int64) (*entry.Seal, error)
+	WithheldAt(number int64) (*entry.UnsignedCheckpoint, error)
 	Voters() ([]registry.Voter, error)
 	Entry(index int64) (*entry.Entry, error)
 	Document() (*federation.Document, error)
@@ -28,12 +28,14 @@ type StateView interface {
 // withheldView presents the withheld checkpoints in place of the published ones. See [WithheldReader].
 type withheldView struct{ StateView }
 
-func (v withheldView) Seals() int64                        { return v.Withheld() }
-func (v withheldView) SealAt(n int64) (*entry.Seal, error) { return v.WithheldAt(n) }
+func (v withheldView) CheckpointCount() int64 { return v.Withheld() }
+func (v withheldView) CheckpointAt(n int64) (*entry.UnsignedCheckpoint, error) {
+	return v.WithheldAt(n)
+}
 
-// WithheldReader returns a reader that makes [Seals] compare the withheld checkpoints instead of the published ones. A
-// checkpoint is withheld while too many others wait for other regions to certify them. Comparing those still stops a
-// diverged replica while that is stalled.
+// WithheldReader returns a reader that makes [CheckpointComparer] compare the withheld checkpoints instead of the
+// published ones. A checkpoint is withheld while too many others wait for other regions to certify them. Comparing
+// those still stops a diverged replica while that is stalled.
 func WithheldReader(read Reader) Reader {
 	return func(ctx context.Context, fn func(StateView) error) error {
 		return read(ctx, func(v StateView) error { return fn(withheldView{v}) })

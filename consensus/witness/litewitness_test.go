@@ -92,12 +92,12 @@ func TestClient_InteroperatesWithLitewitness(t *testing.T) {
 
 	for i := range 3 {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
-		seal := certifyNextSeal(t, r)
+		unsigned := certifyNextSeal(t, r)
 		if err := proc.Poll(ctx, "for a cosignature", func(ctx context.Context) error {
 			if err := w.requestCosignature(ctx, w.witnesses[0]); err != nil {
 				return err
 			}
-			if len(w.Lines(seal.Body())) != 1 {
+			if len(w.Lines(unsigned.Body())) != 1 {
 				return errors.New("there is no line")
 			}
 			return nil

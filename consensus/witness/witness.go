@@ -61,7 +61,7 @@ type Client struct {
 type witness struct {
 	verifier      *torchwood.CosignatureVerifier
 	url           string
-	logOrigin     string // owned by its goroutine: the log to which knownSize belongs
+	originLine    string // owned by its goroutine: the log to which knownSize belongs
 	knownSize     int64  // owned by its goroutine: size of its last cosigned checkpoint, as far as this node knows
 	cosignedBody  string // under mu: body of the checkpoint that signatureLine cosigns
 	signatureLine []byte // under mu: the signature line
@@ -188,8 +188,8 @@ func (c *Client) requestCosignature(ctx context.Context, w *witness) error {
 // witness last cosigned. It returns nil if there is nothing to send. It resets that size if the ledger has a new name,
 // or if the proof's hashes are pruned.
 func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err error) {
-	seal, cert, err := view.LatestCertificate()
-	if err != nil || seal == nil {
+	unsigned, cert, err := view.LatestCertificate()
+	if err != nil || unsigned == nil {
 		return nil, err
 	}
 
@@ -198,12 +198,12 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 		return nil, err
 	}
 
-	req = &request{doc: doc, cert: cert, checkpoint: seal.Checkpoint()}
+	req = &request{doc: doc, cert: cert, checkpoint: unsigned.Checkpoint()}
 
 	// The origin line names the ledger, and changes with each recovery of the region. To a witness, that is a different
 	// log.
-	if to.logOrigin != req.checkpoint.Origin {
-		to.logOrigin = req.checkpoint.Origin
+	if to.originLine != req.checkpoint.OriginLine {
+		to.originLine = req.checkpoint.OriginLine
 		to.knownSize = 0
 	}
 
@@ -236,7 +236,7 @@ func (c *Client) nextRequest(view *fsm.View, to *witness) (req *request, err err
 // witness does not need the other regions' cosignatures, and rejects long requests.
 func (req *request) keepOriginSignature(region *federation.Region) error {
 	// The log key is the one with which the region signed checkpoints under that version of the federation document.
-	verifier, err := checkpoint.Verifier(req.checkpoint.Origin, region.LogKeyAt(req.checkpoint.Document))
+	verifier, err := checkpoint.Verifier(req.checkpoint.OriginLine, region.LogKeyAt(req.checkpoint.Document))
 	if err != nil {
 		return err
 	}
@@ -283,9 +283,9 @@ func (c *Client) submitCheckpoint(ctx context.Context, to *witness, req *request
 		return true, nil
 	case http.StatusNotFound:
 		return false, fmt.Errorf("it does not recognize the log %s: ask its operator to add the log and its key (404)",
-			req.checkpoint.Origin)
+			req.checkpoint.OriginLine)
 	case http.StatusForbidden:
-		return false, fmt.Errorf("it rejected the log key for %s (403)", req.checkpoint.Origin)
+		return false, fmt.Errorf("it rejected the log key for %s (403)", req.checkpoint.OriginLine)
 	case http.StatusUnprocessableEntity:
 		return false, fmt.Errorf("it reports that %d entries do not extend the %d that it previously cosigned (422)",
 			req.checkpoint.Size, to.knownSize)

@@ -124,13 +124,13 @@ func newWitnessedRegion(t *testing.T) (*testregion.Region, *fakeWitness, *Client
 }
 
 // certifyNextSeal makes the region certify one more checkpoint.
-func certifyNextSeal(t *testing.T, r *testregion.Region) *entry.Seal {
+func certifyNextSeal(t *testing.T, r *testregion.Region) *entry.UnsignedCheckpoint {
 	t.Helper()
-	seal := r.Seal()
-	if res := r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal))); !res.Attested.Accepted() {
+	unsigned := r.Seal()
+	if res := r.Apply(fsm.EncodeCertify(unsigned.Number, r.Certify(unsigned))); !res.Attested.Accepted() {
 		t.Fatalf("certify: %+v", res.Attested)
 	}
-	return seal
+	return unsigned
 }
 
 // TestClient_SendsEachCertificateOnce: the witness gets each new certificate once, with a proof, and its signature is
@@ -144,19 +144,19 @@ func TestClient_SendsEachCertificateOnce(t *testing.T) {
 
 	for i := range 3 {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
-		seal := certifyNextSeal(t, r)
+		unsigned := certifyNextSeal(t, r)
 		for range 2 {
-			if err := w.requestCosignature(t.Context(), x); err != nil || s.requests != i+1 || s.tree.N != seal.Size {
+			if err := w.requestCosignature(t.Context(), x); err != nil || s.requests != i+1 || s.tree.N != unsigned.Size {
 				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v",
-					i, s.requests, s.tree.N, seal.Size, err)
+					i, s.requests, s.tree.N, unsigned.Size, err)
 			}
 		}
 
-		served := certificate.WithWitnesses(r.Certify(seal), w.Lines(seal.Body())...)
+		served := certificate.WithWitnesses(r.Certify(unsigned), w.Lines(unsigned.Body())...)
 		if _, _, err := torchwood.VerifyCheckpoint(served, torchwood.ThresholdPolicy(2, torchwood.OriginPolicy("test/a"), torchwood.SingleVerifierPolicy(s.signer.Verifier()))); err != nil {
 			t.Errorf("certificate %d: the witness's line is not there: %v\n%s", i, err, served)
 		}
-		if c, err := certificate.NewClient(r.Document()).Verify(served); err != nil || c.Checkpoint().Size != seal.Size {
+		if c, err := certificate.NewClient(r.Document()).Verify(served); err != nil || c.Checkpoint().Size != unsigned.Size {
 			t.Errorf("certificate %d: without witnesses: %v", i, err)
 		}
 	}
@@ -173,15 +173,15 @@ func TestClient_RetriesWithSizeOfWitness(t *testing.T) {
 	}
 
 	r.Session("bob", "s2")
-	seal := certifyNextSeal(t, r)
+	unsigned := certifyNextSeal(t, r)
 	w.witnesses[0].knownSize, w.witnesses[0].cosignedBody = 0, "" // a restarted node does not know the size
-	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || s.requests != 3 || s.tree.N != seal.Size {
-		t.Errorf("%d requests, the witness is at %d of %d: %v", s.requests, s.tree.N, seal.Size, err)
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || s.requests != 3 || s.tree.N != unsigned.Size {
+		t.Errorf("%d requests, the witness is at %d of %d: %v", s.requests, s.tree.N, unsigned.Size, err)
 	}
 
 	w.witnesses[0].knownSize, w.witnesses[0].cosignedBody = 0, ""
-	s.tree.N = seal.Size + 100
-	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(seal.Body())) != 0 {
+	s.tree.N = unsigned.Size + 100
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(unsigned.Body())) != 0 {
 		t.Errorf("a witness that is ahead of us: %v", err)
 	}
 }
@@ -190,7 +190,7 @@ func TestClient_RetriesWithSizeOfWitness(t *testing.T) {
 func TestClient_RejectsBadResponses(t *testing.T) {
 	r, s, w := newWitnessedRegion(t)
 	r.Session("alice", "s1")
-	seal := certifyNextSeal(t, r)
+	unsigned := certifyNextSeal(t, r)
 	respondWith := func(status int, text string) func(http.ResponseWriter) bool {
 		return func(w http.ResponseWriter) bool {
 			w.WriteHeader(status)
@@ -199,12 +199,12 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 		}
 	}
 
-	other, err := certificate.Cosign(seal.Body(), "b", r.Fed.Cosign["b"], testregion.CosignSeconds)
+	other, err := certificate.Cosign(unsigned.Body(), "b", r.Fed.Cosign["b"], testregion.CosignSeconds)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	body := string(seal.Body())
+	body := string(unsigned.Body())
 	cosigned := check.Must(note.Sign(&note.Note{Text: body}, s.signer))
 	forged := fsmtest.ForgeNote(cosigned[len(body)+1:])
 
@@ -232,13 +232,13 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 		if err := w.requestCosignature(t.Context(), w.witnesses[0]); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: error %v, want %q", name, err, tt.want)
 		}
-		if len(w.Lines(seal.Body())) != 0 {
+		if len(w.Lines(unsigned.Body())) != 0 {
 			t.Errorf("%s: a line is served", name)
 		}
 	}
 
 	s.override, w.witnesses[0].knownSize = nil, 0
-	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
+	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(unsigned.Body())) != 1 {
 		t.Errorf("afterward: %v", err)
 	}
 }
@@ -246,8 +246,8 @@ func TestClient_RejectsBadResponses(t *testing.T) {
 func TestClient_SendsNoCheckpointWithBadOriginSignature(t *testing.T) {
 	for name, sign := range map[string]func([]byte) []byte{"valid": bytes.Clone, "forged": fsmtest.ForgeNote} {
 		r, s, w := newWitnessedRegion(t)
-		seal := r.Seal()
-		r.Apply(fsm.EncodeCertify(seal.Number, sign(checkpoint.OriginNote(r.Certify(seal)))))
+		unsigned := r.Seal()
+		r.Apply(fsm.EncodeCertify(unsigned.Number, sign(checkpoint.OriginNote(r.Certify(unsigned)))))
 
 		err := w.requestCosignature(t.Context(), w.witnesses[0])
 		if want := name == "valid"; (err == nil) != want || (s.requests > 0) != want {
@@ -268,7 +268,7 @@ func (s *fakeWitness) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestClient_BacksOffUntilWitnessReturns(t *testing.T) {
 	r, s, w := newWitnessedRegion(t)
 	r.Session("alice", "s1")
-	seal := certifyNextSeal(t, r)
+	unsigned := certifyNextSeal(t, r)
 	var log strings.Builder
 	w.http.Transport, w.log = s, slog.New(slog.NewTextHandler(&log, nil))
 	synctest.Test(t, func(t *testing.T) {
@@ -286,7 +286,7 @@ func TestClient_BacksOffUntilWitnessReturns(t *testing.T) {
 		w.Run(ctx)
 	})
 
-	if lines := w.Lines(seal.Body()); len(lines) != 1 || s.requests < 60 || s.requests > 70 || strings.Count(log.String(), "is not cosigning") != 1 {
+	if lines := w.Lines(unsigned.Body()); len(lines) != 1 || s.requests < 60 || s.requests > 70 || strings.Count(log.String(), "is not cosigning") != 1 {
 		t.Errorf("%d signatures after %d requests, want 1 after 60 to 70, and one warning:\n%s",
 			len(lines), s.requests, &log)
 	}
@@ -326,9 +326,9 @@ func repeatConfig(key string, count int) (list []Config) {
 func TestClient_StartsOverForNewGeneration(t *testing.T) {
 	r, _, w := newWitnessedRegion(t)
 	x := w.witnesses[0]
-	x.logOrigin, x.knownSize = "test/a/2", 1000
-	seal := certifyNextSeal(t, r)
-	if err := w.requestCosignature(t.Context(), x); err != nil || len(w.Lines(seal.Body())) != 1 {
+	x.originLine, x.knownSize = "test/a/2", 1000
+	unsigned := certifyNextSeal(t, r)
+	if err := w.requestCosignature(t.Context(), x); err != nil || len(w.Lines(unsigned.Body())) != 1 {
 		t.Errorf("the witness has not cosigned the new generation: %v", err)
 	}
 }
@@ -344,13 +344,13 @@ func TestClient_RecoversFromPrunedWitnessSize(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	seal := r.PruneAllHashes()
+	unsigned := r.PruneAllHashes()
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); !errors.Is(err, merkle.ErrPruned) {
 		t.Fatalf("asking a witness at a pruned size: %v, want ErrPruned", err)
 	}
 
 	s.mu.Lock()
-	s.tree = tlog.Tree{N: seal.Size, Hash: seal.Root}
+	s.tree = tlog.Tree{N: unsigned.Size, Hash: unsigned.Root}
 	s.mu.Unlock()
 	next := r.CertifyNextDay(1)
 	if err := w.requestCosignature(t.Context(), w.witnesses[0]); err != nil || len(w.Lines(next.Body())) != 1 {

@@ -114,8 +114,8 @@ func TestSpending_WrongSumIsDetectedByReplay(t *testing.T) {
 		}
 
 		submitSpending(r, pci.Success, a, "second", 1, 0)
-		seal := r.Apply(fsm.EncodeSeal()).Seal
-		entries, err := r.View().Ledger().Entries(0, seal.Size, 1<<20)
+		unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
+		entries, err := r.View().Ledger().Entries(0, unsigned.Size, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -132,7 +132,7 @@ func TestSpending_WrongSumIsDetectedByReplay(t *testing.T) {
 		}
 
 		_, rederived := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), fsm.Config{Region: "a"}, fsmrig.NoProgress)
-		for who, err := range map[string]error{"another region": other.ApplySeal(seal), "fsck": rederived} {
+		for who, err := range map[string]error{"another region": other.ApplyCheckpoint(unsigned), "fsck": rederived} {
 			if lies && !errors.Is(err, fsm.ErrDiverged) || !lies && err != nil {
 				t.Errorf("the sum is wrong: %t; %s says: %v", lies, who, err)
 			}

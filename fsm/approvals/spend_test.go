@@ -301,7 +301,7 @@ func TestBinding_HasRoomForAddedEffects(t *testing.T) {
 func TestBinding_CoversOriginOfTargets(t *testing.T) {
 	r, alice := fsmrig.NewWithDefaultRules(t)
 	steered := fsmrig.DiscardsEdits
-	steered.Origin = effect.Outside
+	steered.TargetOrigin = effect.Outside
 	forCall := fsmrig.ApprovalData("alice", 1, r.Now+60_000, false)
 
 	for _, grant := range []map[string]any{fsmrig.StandingApprovalData("alice", 1, "uncommitted-work"), forCall} {

@@ -46,15 +46,15 @@ func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal
 		return "", nil
 	}
 
-	s, err := own.SealAt(cmd.Number)
+	s, err := own.CheckpointAt(cmd.Number)
 	if errors.Is(err, store.ErrNotFound) {
-		return RefusedSeal, nil
+		return RefusedCheckpoint, nil
 	}
 	if err != nil {
 		return "", err
 	}
 	if body, err := checkpoint.UnverifiedBody(cmd.Note); err != nil || string(body) != string(s.Body()) {
-		return RefusedSeal, nil //nolint:nilerr // a malformed note is a refusal, not a fault of this replica
+		return RefusedCheckpoint, nil //nolint:nilerr // a malformed note is a refusal, not a fault of this replica
 	}
 
 	res.Size = s.Size
@@ -76,9 +76,9 @@ func PutCertificate(tx *kv.Tx, number int64, signed []byte) error {
 // PruneCertificate deletes the certificate of a checkpoint, which must not be the latest certified one.
 func PruneCertificate(tx *kv.Tx, number int64) { tx.Delete(certificateKey(number)) }
 
-// CertifiedSealCount returns the number of this region's checkpoints that are certified or covered by a later
+// CertifiedCheckpointCount returns the number of this region's checkpoints that are certified or covered by a later
 // checkpoint's certificate. The last of them has its own certificate.
-func (v View) CertifiedSealCount() (int64, error) {
+func (v View) CertifiedCheckpointCount() (int64, error) {
 	var progress certifiedRecord
 	_, err := kv.LoadVersioned(v.state, []byte{keyCertified}, &progress)
 	return progress.Next, err

@@ -14,8 +14,8 @@ import (
 // They cannot be computed from the ledger's entries, but each must be one that [Apply] could have written. doc is the
 // active federation document, or nil. sealAt returns this region's checkpoints by number. The error for a contradiction
 // is fsm.ErrDiverged.
-func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFunc) error {
-	if err := v.checkCertificates(ctx, sealAt); err != nil {
+func (v View) Check(ctx context.Context, doc *federation.Document, checkpointAt CheckpointFunc) error {
+	if err := v.checkCertificates(ctx, checkpointAt); err != nil {
 		return err
 	}
 
@@ -34,13 +34,13 @@ func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFu
 		if err != nil {
 			return err
 		}
-		return e.Check(doc.Origin(origin.Name), origin.LogKey)
+		return e.Check(doc.OriginLine(origin.Name), origin.LogKey)
 	})
 }
 
 // checkCertificates checks that each certificate has the body of its checkpoint, and that the latest one agrees with
 // the recorded number of certified checkpoints.
-func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
+func (v View) checkCertificates(ctx context.Context, checkpointAt CheckpointFunc) error {
 	next := int64(0)
 	if err := kv.ScanTable(ctx, v.state, keyCertificate, func(key, value []byte) error {
 		number, signed, err := parseCertificateRecord(key, value)
@@ -48,7 +48,7 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 			return err
 		}
 
-		s, err := sealAt(number)
+		s, err := checkpointAt(number)
 		if err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
 		return err
 	}
 
-	certified, err := v.CertifiedSealCount()
+	certified, err := v.CertifiedCheckpointCount()
 	if err == nil && certified != next {
 		err = fmt.Errorf("%w: %d checkpoints are recorded as certified, but the certificates cover %d",
 			kv.ErrDiverged, certified, next)
@@ -127,7 +127,7 @@ func checkVotes(doc *federation.Document, name string, votes [][]byte) error {
 		vote, err := checkpoint.ParseUnverified(signed)
 		if err == nil {
 			// The origin may have changed its keys since the vote.
-			_, err = checkpoint.Open(signed, doc.Origin(name), origin.LogKeyAt(vote.Document))
+			_, err = checkpoint.Open(signed, doc.OriginLine(name), origin.LogKeyAt(vote.Document))
 		}
 		if err != nil {
 			return errors.Join(fmt.Errorf("%w: invalid vote for region %q", kv.ErrDiverged, name), err)

@@ -12,13 +12,13 @@ type Command interface {
 
 // Own is what a command needs to know about this region, besides the module's records.
 type Own struct {
-	Name      string
-	NeedsKeys func() (bool, error) // while it is true, the region does not vote
-	SealAt    SealFunc
+	Name         string
+	NeedsKeys    func() (bool, error) // while it is true, the region does not vote
+	CheckpointAt CheckpointFunc
 }
 
-// SealFunc returns the region's checkpoint with a number, [store.ErrNotFound] or [merkle.ErrPruned].
-type SealFunc func(number int64) (*entry.Seal, error)
+// CheckpointFunc returns the region's checkpoint with a number, [store.ErrNotFound] or [merkle.ErrPruned].
+type CheckpointFunc func(number int64) (*entry.UnsignedCheckpoint, error)
 
 // Apply applies a Raft command for attestation between regions. Commands are not proofs and are never rolled back, so
 // they write to [module.Exec.ParentTx], the parent transaction. An invalid command is reported in the result's Refusal.
@@ -70,7 +70,7 @@ const (
 	RefusedOther           Refusal = "other"       // the lock or the last vote differs at the same size
 	RefusedConsistency     Refusal = "consistency" // the proof does not show that the checkpoint extends the lock
 	RefusedTime            Refusal = "time"        // log time decreases
-	RefusedSeal            Refusal = "seal"        // the region has no such checkpoint, or its body differs
+	RefusedCheckpoint      Refusal = "seal"        // the region has no such checkpoint, or its body differs
 	RefusedNoEvidence      Refusal = "no-evidence" // the evidence does not show contradicting checkpoints
 	RefusedLocks           Refusal = "locks"       // the region has not taken over the locks on the origin
 	RefusedKeys            Refusal = "keys"        // this region needs new keys, see [Own]

@@ -38,7 +38,7 @@ func (cmd *EvidenceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal,
 
 	e, err := checkpoint.ParseEvidence(cmd.Evidence)
 	if err == nil {
-		err = e.Check(ex.Doc.Origin(cmd.Origin), origin.LogKey)
+		err = e.Check(ex.Doc.OriginLine(cmd.Origin), origin.LogKey)
 	}
 	if err != nil {
 		//nolint:nilerr // evidence that shows nothing is a refusal, not a fault of this replica

@@ -16,8 +16,8 @@ func TestAttestation_ReportsStoreFaults(t *testing.T) {
 		TestLock_RestartsAtKeptEntries,
 		TestReadmission_FreezesLockUntilNextAdoption,
 		TestEvidence_StopsVotesOnlyForItsOrigin,
-		TestCertify_CoversEarlierSeals,
+		TestCertify_CoversEarlierCheckpoints,
 		TestHandover_BindsJoiningRegionToLocks,
-		TestLockReport_HasLocksAndOwnSeal,
+		TestLockReport_HasLocksAndOwnCheckpoint,
 	)
 }

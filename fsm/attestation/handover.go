@@ -74,9 +74,9 @@ func (r *LockReport) CompleteFor(origin string) bool {
 //
 // The region has no lock on itself, but it may be the only honest signer of one of its certificates, and turn Byzantine
 // later. For example, the initial region of a federation signs its first certificates alone.
-func saveOwnHead(ex *module.Exec, seal *entry.Seal) error {
-	sealed := checkpoint.HeadOf(seal.Checkpoint())
-	if seal.Origin != ex.Doc.Origin(ex.Region.Name) {
+func saveOwnHead(ex *module.Exec, unsigned *entry.UnsignedCheckpoint) error {
+	sealed := checkpoint.HeadOf(unsigned.Checkpoint())
+	if unsigned.OriginLine != ex.Doc.OriginLine(ex.Region.Name) {
 		// The checkpoint predates the region's last recovery, so use the prefix of the ledger that the recovery kept.
 		sealed = checkpoint.KeptHead(ex.Region.Keeps)
 	}

@@ -119,11 +119,11 @@ func wantDueLocks(t *testing.T, m *fsm.Machine, locks string) {
 	}
 }
 
-func TestLockReport_HasLocksAndOwnSeal(t *testing.T) {
+func TestLockReport_HasLocksAndOwnCheckpoint(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
-	seal := r.AppendAndSeal("s")
+	unsigned := r.AppendAndSeal("s")
 	r.ApplyDecision(r.Fed.Next(fsmtest.Stricter))
-	wantDueLocks(t, r.Machine, fmt.Sprintf(`"a":%q,"b":%q`, checkpoint.HeadOf(seal.Checkpoint()), ours.Head(20)))
+	wantDueLocks(t, r.Machine, fmt.Sprintf(`"a":%q,"b":%q`, checkpoint.HeadOf(unsigned.Checkpoint()), ours.Head(20)))
 
 	if _, err := r.View().NextLockReportDigest(1); err == nil {
 		t.Error("DueReport(1) succeeds under version 2, want an error")
@@ -193,14 +193,14 @@ func TestLockReport_HasKeptEntriesOfReadmittedRegion(t *testing.T) {
 
 func TestLockReport_IsEmptyAfterReplay(t *testing.T) {
 	r, ours, _ := newRigLockedAt20(t)
-	seal := r.AppendAndSeal("s")
+	unsigned := r.AppendAndSeal("s")
 	if !r.ApplyDecision(readmissionDocument(r, ours.Head(20))) {
 		t.Fatal("the readmission was not adopted")
 	}
 
 	mirror, entries := r.NewMirror()
-	before, after := entries[:seal.Size], entries[seal.Size:]
-	if err := errors.Join(mirror.ApplyEntries(before), mirror.ApplySeal(seal), mirror.ApplyEntries(after)); err != nil {
+	before, after := entries[:unsigned.Size], entries[unsigned.Size:]
+	if err := errors.Join(mirror.ApplyEntries(before), mirror.ApplyCheckpoint(unsigned), mirror.ApplyEntries(after)); err != nil {
 		t.Fatal(err)
 	}
 	wantDueLocks(t, mirror, "")

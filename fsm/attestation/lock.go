@@ -159,7 +159,7 @@ func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog
 // Adopt prepares this package's records for the next federation document, before it becomes active. For a region that
 // leaves, is replaced or was recovered, it resets the lock. replaying is true unless the adoption comes from this
 // region's own Raft. latest is this region's latest checkpoint, or nil in a replay or if it has none.
-func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, replaying bool) error {
+func Adopt(ex *module.Exec, next *federation.Document, latest *entry.UnsignedCheckpoint, replaying bool) error {
 	if latest != nil {
 		if err := saveOwnHead(ex, latest); err != nil {
 			return err

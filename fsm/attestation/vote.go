@@ -31,7 +31,7 @@ func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, e
 		return refusal, err
 	}
 
-	next, err := checkpoint.Open(cmd.Note, ex.Doc.Origin(cmd.Origin), origin.LogKey)
+	next, err := checkpoint.Open(cmd.Note, ex.Doc.OriginLine(cmd.Origin), origin.LogKey)
 	if err != nil {
 		return RefusedNote, nil //nolint:nilerr // a note that does not open is a refusal, not a fault of this replica
 	}

@@ -12,7 +12,7 @@ import (
 // is set.
 type Anchor struct {
 	_          struct{} `cbor:",toarray"`
-	Origin     string   // origin line; it never changes
+	OriginLine string   // origin line; it never changes
 	Size       int64
 	Root       [32]byte
 	Index      int64 // of the entry in this region's ledger
@@ -40,7 +40,7 @@ func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 		return module.Deny(pci.RejectRoleViolation, reasonAnchorOrigin)
 	// A region that was recovered or replaced has a new origin line, and its ledger need not extend the earlier
 	// anchors.
-	case next.Origin != last.Origin || next.Origin != signers.Origin(from.region):
+	case next.OriginLine != last.OriginLine || next.OriginLine != signers.OriginLine(from.region):
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorGeneration)
 	case next.Document != from.child.Document || next.DocumentDigest != from.child.DocumentDigest:
 		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorDocument)
@@ -57,8 +57,8 @@ func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 
 	// [Sender.Charge] saves the record with this anchor.
 	*last = Anchor{
-		Origin: next.Origin, Size: next.Size, Root: next.Root, Index: ex.EntryIndex, TimeMillis: ex.Now.LogMillis,
-	}
+		OriginLine: next.OriginLine, Size: next.Size, Root: next.Root, Index: ex.EntryIndex,
+		TimeMillis: ex.Now.LogMillis}
 	return nil
 }
 

@@ -30,10 +30,10 @@ func TestAnchor_IsRecorded(t *testing.T) {
 	}
 
 	size := c.Anchored["b"]
-	if got, want := lastAnchor(c, "b"), (children.Anchor{Origin: "leaf/b", Size: size, Root: c.Ledger.Root(size), Index: rec.Index, TimeMillis: r.Now}); got != want {
+	if got, want := lastAnchor(c, "b"), (children.Anchor{OriginLine: "leaf/b", Size: size, Root: c.Ledger.Root(size), Index: rec.Index, TimeMillis: r.Now}); got != want {
 		t.Errorf("the last anchor is %+v, want %+v", got, want)
 	}
-	if got := lastAnchor(c, "a"); got != (children.Anchor{Origin: "leaf/a"}) {
+	if got := lastAnchor(c, "a"); got != (children.Anchor{OriginLine: "leaf/a"}) {
 		t.Errorf("a region without anchors has %+v", got)
 	}
 

@@ -214,7 +214,7 @@ func saveDocument(ex *module.Exec, agents *registry.Registry, child *childRecord
 		at, known := slices.BinarySearch(child.Regions, r.Name)
 		if !known && len(child.Regions) < RegionsEverMax {
 			child.Regions = slices.Insert(child.Regions, at, r.Name)
-			unanchored := &regionRecord{Last: Anchor{Origin: doc.Origin(r.Name)}}
+			unanchored := &regionRecord{Last: Anchor{OriginLine: doc.OriginLine(r.Name)}}
 			if err := kv.Save(ex.Tx, regionRecordKey(child.Name, r.Name), unanchored); err != nil {
 				return err
 			}

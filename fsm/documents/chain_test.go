@@ -99,7 +99,7 @@ func TestAdopt(t *testing.T) {
 	}
 
 	// A checkpoint names the document.
-	if s := r.Apply(fsm.EncodeSeal()).Seal; s.Document != 3 || s.DocumentDigest != third.Document.Digest() {
+	if s := r.Apply(fsm.EncodeSeal()).Checkpoint; s.Document != 3 || s.DocumentDigest != third.Document.Digest() {
 		t.Errorf("seal names document %d", s.Document)
 	}
 

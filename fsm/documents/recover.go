@@ -152,7 +152,7 @@ func (v View) AwaitsReadmission() (bool, error) {
 // does if it changes the region's origin line, the name of its ledger in signed messages.
 func clearNeedsReadmission(ex *module.Exec, next *federation.Document) error {
 	r, err := LoadRecovery(ex.ParentTx)
-	if err != nil || !r.NeedsReadmission || next.Origin(ex.Region.Name) == ex.Doc.Origin(ex.Region.Name) {
+	if err != nil || !r.NeedsReadmission || next.OriginLine(ex.Region.Name) == ex.Doc.OriginLine(ex.Region.Name) {
 		return err
 	}
 	r.NeedsReadmission = false

@@ -34,9 +34,9 @@ func TestRecover_BeginsNextGeneration(t *testing.T) {
 			t.Errorf("generation %d: the voters are %+v, %v", generation, voters, err)
 		}
 
-		seal := r.Apply(fsm.EncodeSeal()).Seal
-		if want := fmt.Sprintf("test/a/%d\n", generation); seal == nil || !strings.HasPrefix(string(seal.Body()), want) {
-			t.Errorf("the seal is %+v, want one of %q", seal, want)
+		unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
+		if want := fmt.Sprintf("test/a/%d\n", generation); unsigned == nil || !strings.HasPrefix(string(unsigned.Body()), want) {
+			t.Errorf("the seal is %+v, want one of %q", unsigned, want)
 		}
 	}
 
@@ -178,8 +178,8 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *fsmrig.Rig)) {
 		if needs, err := r.View().Documents().NeedsKeys(); needs != want || err != nil {
 			t.Errorf("needs keys: %v, %v; want %v", needs, err, want)
 		}
-		if res := r.Apply(fsm.EncodeSeal()); (res.Seal == nil) != want {
-			t.Errorf("a checkpoint: %+v; want none: %v", res.Seal, want)
+		if res := r.Apply(fsm.EncodeSeal()); (res.Checkpoint == nil) != want {
+			t.Errorf("a checkpoint: %+v; want none: %v", res.Checkpoint, want)
 		}
 	}
 	needsKeys(true)
@@ -238,7 +238,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *fsmrig.Rig)) {
 		d.Nonce = fsmtest.Key("s2").Seed()
 	}))
 	needsKeys(false)
-	if s, err := r.View().SealAt(r.View().Seals() - 1); err != nil || s.Origin != "test/a/3" {
+	if s, err := r.View().CheckpointAt(r.View().CheckpointCount() - 1); err != nil || s.OriginLine != "test/a/3" {
 		t.Errorf("the checkpoint is %+v, %v; want one of test/a/3", s, err)
 	}
 	r.ApplyAttestation(fsm.EncodeTakeLocks(3, nil), "")

@@ -81,7 +81,7 @@ func (c *Child) Anchor(region string, parent *federation.Document, parentRegion 
 func (f *Federation) Certificate(region string, size int64, root merkle.Hash, nowMillis int64) []byte {
 	d := f.Document
 	c := &checkpoint.Checkpoint{
-		Origin:         d.Origin(region),
+		OriginLine:     d.OriginLine(region),
 		Size:           size,
 		Root:           root,
 		TimeMillis:     nowMillis,
@@ -93,7 +93,7 @@ func (f *Federation) Certificate(region string, size int64, root merkle.Hash, no
 	must(err)
 	others := slices.DeleteFunc(d.RegionNames(), func(name string) bool { return name == region })
 	for _, name := range others[:federation.Quorum(len(d.Regions))-1] {
-		withGeneration := strings.TrimPrefix(d.Origin(name), d.Name+"/")
+		withGeneration := strings.TrimPrefix(d.OriginLine(name), d.Name+"/")
 		line, err := certificate.Cosign(c.Body(), withGeneration, f.Cosign[name], max(nowMillis/1000, 1))
 		must(err)
 		note = append(note, line...)

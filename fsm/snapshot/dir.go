@@ -132,15 +132,15 @@ func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 			return nil, err
 		}
 
-		seal, _, err := view.LatestCertificate()
-		if err != nil || seal == nil || !isSnapshotDue(list, seal) {
+		unsigned, _, err := view.LatestCertificate()
+		if err != nil || unsigned == nil || !isSnapshotDue(list, unsigned) {
 			return list, err
 		}
 
 		added, err := d.writeAtomically(func(file io.Writer) error { return Write(ctx, file, view) })
 
 		// The machine no longer has the state at that checkpoint, for example after a restart. Wait for the next one.
-		if errors.Is(err, fsm.ErrNoSeal) {
+		if errors.Is(err, fsm.ErrNoCheckpoint) {
 			return list, nil
 		}
 		if err != nil {
@@ -153,7 +153,7 @@ func (d *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 // isSnapshotDue reports whether a snapshot should be written at certified, the latest checkpoint that a quorum of
 // regions has signed. That is so if list is empty, or if the checkpoint is from a later day or a later version of the
 // federation document than the last snapshot in list.
-func isSnapshotDue(list []Info, certified *entry.Seal) bool {
+func isSnapshotDue(list []Info, certified *entry.UnsignedCheckpoint) bool {
 	if len(list) == 0 {
 		return true
 	}

@@ -34,7 +34,7 @@ func TestDir_KeepsLatestTwoSnapshots(t *testing.T) {
 
 	// The restart loses the certified state, so the snapshot that is due has to wait.
 	o.adoptNextDocument()
-	o.apply(o.fed.Certify(o.apply(fsm.EncodeSeal()).Seal))
+	o.apply(o.fed.Certify(o.apply(fsm.EncodeSeal()).Checkpoint))
 	o.advanceSession("s", 1)
 	o.restart()
 	list, err := o.dir.Update(t.Context(), o)

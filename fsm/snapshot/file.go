@@ -52,24 +52,24 @@ type Info struct {
 	Horizon     int64
 	Bytes       int64 // size of the file; 0 from [ReadInfo]
 
-	sealNumber int64
+	checkpointNumber int64
 }
 
 // First returns the index of the first entry that an import of the snapshot needs: the start of the tile that contains
 // the horizon.
 func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.TileHeight }
 
-// Write writes a snapshot file of the state at the view's latest certified checkpoint. It returns [fsm.ErrNoSeal] if
-// the machine does not have that state. It can then succeed after the next such checkpoint.
+// Write writes a snapshot file of the state at the view's latest certified checkpoint. It returns [fsm.ErrNoCheckpoint]
+// if the machine does not have that state. It can then succeed after the next such checkpoint.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
-	return view.WithCertifiedView(func(certified *fsm.View, seal *entry.Seal) error {
-		certificate, err := view.Certificate(seal.Number)
+	return view.WithCertifiedView(func(certified *fsm.View, unsigned *entry.UnsignedCheckpoint) error {
+		certificate, err := view.Certificate(unsigned.Number)
 		if err != nil {
 			return err
 		}
 
 		// The header has the horizon, which tells a receiver from which entry on it needs the ledger.
-		key, err := binary.Append([]byte(formatMagic), binary.BigEndian, []int64{seal.Number, certified.Horizon()})
+		key, err := binary.Append([]byte(formatMagic), binary.BigEndian, []int64{unsigned.Number, certified.Horizon()})
 		if err != nil {
 			return err
 		}
@@ -227,7 +227,7 @@ func (r *frameReader) readHeader() (Info, error) {
 		return Info{}, err
 	}
 
-	var numbers struct{ Seal, Horizon int64 }
+	var numbers struct{ Checkpoint, Horizon int64 }
 	rest, isKnownFormat := bytes.CutPrefix(r.key, []byte(formatMagic))
 	used, err := binary.Decode(rest, binary.BigEndian, &numbers)
 	if r.kind != frameHeader || !isKnownFormat || err != nil || used != len(rest) {
@@ -242,7 +242,9 @@ func (r *frameReader) readHeader() (Info, error) {
 	if numbers.Horizon < 0 || numbers.Horizon >= point.Size {
 		return Info{}, fmt.Errorf("%w: its horizon is entry %d of %d", ErrInvalid, numbers.Horizon, point.Size)
 	}
-	return Info{Checkpoint: *point, Certificate: r.value, Horizon: numbers.Horizon, sealNumber: numbers.Seal}, nil
+	return Info{
+		Checkpoint: *point, Certificate: r.value, Horizon: numbers.Horizon, checkpointNumber: numbers.Checkpoint,
+	}, nil
 }
 
 // yieldRecords is an iterator over the records from the current frame to the end of the file. If the file is damaged or

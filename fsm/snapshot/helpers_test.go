@@ -156,8 +156,8 @@ func (o *origin) adoptNextDocument() {
 
 // certify certifies all entries, and updates the snapshot directory.
 func (o *origin) certify() []Info {
-	if seal := o.apply(fsm.EncodeSeal()).Seal; seal != nil {
-		o.apply(o.fed.Certify(seal))
+	if unsigned := o.apply(fsm.EncodeSeal()).Checkpoint; unsigned != nil {
+		o.apply(o.fed.Certify(unsigned))
 	}
 	list, err := o.dir.Update(o.t.Context(), o)
 	check.NoError(o.t, err)

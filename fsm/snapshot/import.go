@@ -38,7 +38,7 @@ func ImportWith(
 		return nil, err
 	}
 
-	imp, err := fsm.BeginImport(ctx, st, cfg, verified.Note(), info.sealNumber, r.yieldRecords)
+	imp, err := fsm.BeginImport(ctx, st, cfg, verified.Note(), info.checkpointNumber, r.yieldRecords)
 	if err != nil {
 		return nil, err
 	}

@@ -70,13 +70,13 @@ func TestImport_ReplicaMatchesOrigin(t *testing.T) {
 // decide how a replica gets it that starts from a snapshot.
 func TestImport_CoversEveryTable(t *testing.T) {
 	const (
-		inTheFile  = "State keyRecord keyText"
-		derived    = "keySession keyActivity keyRow keyStep keyReference keyEpoch"
-		ofItsSeal  = "keySeal keyFirstSeal keyCertified keyCertificate keyMeta keyImport"
-		emptyAtIt  = "keyDirty keyVerified"
-		onlyVoters = "keyWithheld keyLock keyHandover keyEvidence keyConfirmed"
+		inTheFile       = "State keyRecord keyText"
+		derived         = "keySession keyActivity keyRow keyStep keyReference keyEpoch"
+		ofItsCheckpoint = "keySeal keyFirstSeal keyCertified keyCertificate keyMeta keyImport"
+		emptyAtIt       = "keyDirty keyVerified"
+		onlyVoters      = "keyWithheld keyLock keyHandover keyEvidence keyConfirmed"
 	)
-	want := strings.Fields(strings.Join([]string{inTheFile, derived, ofItsSeal, emptyAtIt, onlyVoters}, " "))
+	want := strings.Fields(strings.Join([]string{inTheFile, derived, ofItsCheckpoint, emptyAtIt, onlyVoters}, " "))
 
 	ofModules, err := filepath.Glob("../*/keys.go")
 	check.NoError(t, err)
@@ -386,7 +386,7 @@ func TestImport_RejectsMalformedStateBeforeHashing(t *testing.T) {
 		forge func(*rawImport)
 		want  string
 	}{
-		"another region":               {func(r *rawImport) { r.point.Origin += "b" }, `of region "ab"`},
+		"another region":               {func(r *rawImport) { r.point.OriginLine += "b" }, `of region "ab"`},
 		"a negative seal":              {func(r *rawImport) { r.seal = -1 }, "checkpoint -1 (3 entries)"},
 		"more seals than entries":      {func(r *rawImport) { r.seal = 3 }, "checkpoint 3 (3 entries)"},
 		"a negative horizon":           {func(r *rawImport) { r.setHorizon(t, -1) }, "horizon is entry -1"},

@@ -28,7 +28,7 @@ func TestRead_RejectsMalformedTargets(t *testing.T) {
 	r.SubmitExpect(pci.RejectSchema, callWithTargetsProof(r, alice, fsmrig.SendsData, 1, 1))
 
 	misspelled := fsmrig.SendsData
-	misspelled.Origin = "Outside"
+	misspelled.TargetOrigin = "Outside"
 	r.SubmitExpect(pci.RejectSchema, callWithTargetsProof(r, alice, misspelled, 1, 0))
 }
 

@@ -247,7 +247,7 @@ func (m *mapping) readEffects() []effect.Effect {
 
 		fields.readBool("whole", &parsed.Whole)
 		fields.readBool("lost", &parsed.Lost)
-		fields.readString("origin", (*string)(&parsed.Origin), NameBytesMax)
+		fields.readString("origin", (*string)(&parsed.TargetOrigin), NameBytesMax)
 		if err := parsed.Validate(); err != nil {
 			m.r.addProblem(n, fields.path, "%v", err)
 		}

@@ -249,7 +249,7 @@ func writeMatch(match *effect.Match, fields *pci.Fields) {
 	writeOptionalStrings(fields, "does", effect.Strings(match.Does))
 	writeOptionalStrings(fields, "label", match.Label)
 	writeFlagIfSet(fields, "lost", match.Lost)
-	writeOptionalString(fields, "origin", string(match.Origin))
+	writeOptionalString(fields, "origin", string(match.TargetOrigin))
 	writeOptionalStrings(fields, "tool", match.Tool)
 	writeOptionalStrings(fields, "unless_tool", match.UnlessTool)
 	writeOptionalStrings(fields, "unless_who", match.UnlessWho)

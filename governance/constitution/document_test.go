@@ -110,7 +110,7 @@ func TestDefault_EveryRuleIsReachable(t *testing.T) {
 				for flags := range 8 {
 					e := effect.Effect{Does: does, What: what, Where: where, Whole: flags&1 != 0, Lost: flags&2 != 0}
 					if flags&4 != 0 {
-						e.Origin = effect.Outside
+						e.TargetOrigin = effect.Outside
 					}
 					for _, label := range append([]string{""}, labelNames(c)...) {
 						e.Labels = effect.Labels(label)

@@ -198,7 +198,7 @@ func (m *mapping) readSelectors() effect.Match {
 		Where:      convertStrings[effect.Place](m.readStringSet("where", LabelsMax, NameBytesMax)),
 		Label:      m.readStringSet("label", LabelsMax, NameBytesMax),
 	}
-	m.readString("origin", (*string)(&match.Origin), NameBytesMax)
+	m.readString("origin", (*string)(&match.TargetOrigin), NameBytesMax)
 
 	// Validate each selector separately, so that a problem points to that selector's line.
 	for _, list := range []struct {
@@ -213,7 +213,7 @@ func (m *mapping) readSelectors() effect.Match {
 		{"what", effect.Match{What: match.What}},
 		{"where", effect.Match{Where: match.Where}},
 		{"label", effect.Match{Label: match.Label}},
-		{"origin", effect.Match{Origin: match.Origin}},
+		{"origin", effect.Match{TargetOrigin: match.TargetOrigin}},
 	} {
 		if err := list.alone.Validate(); err != nil {
 			m.r.addProblem(m.get(list.name), m.path, "%v", err)

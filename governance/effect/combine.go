@@ -27,7 +27,7 @@ func (e Effect) covers(other Effect) bool {
 	// from untrusted input.
 	sameKind := e.Does == other.Does && e.What == other.What && e.Where == other.Where
 	isAsSevere := (e.Whole || !other.Whole) && (e.Lost || !other.Lost) &&
-		(other.Origin == "" || e.Origin == other.Origin)
+		(other.TargetOrigin == "" || e.TargetOrigin == other.TargetOrigin)
 	// A guess, an effect inferred from a name alone, can only make a call require approval, so it never covers an
 	// effect with evidence. Otherwise, a sender could sign as a guess what the leader has found, and escape a denial
 	// (docs/spec/decisions/0049).

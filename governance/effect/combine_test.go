@@ -43,13 +43,13 @@ func TestEvidence_Added(t *testing.T) {
 // drawSimilarEffect draws from a small set of effects, so that one often covers another.
 func drawSimilarEffect(t *rapid.T) effect.Effect {
 	return effect.Effect{
-		Does:   rapid.SampledFrom([]effect.Verb{effect.Write, effect.Delete}).Draw(t, "does"),
-		What:   rapid.SampledFrom([]effect.Noun{effect.Service, effect.Data}).Draw(t, "what"),
-		Where:  rapid.SampledFrom([]effect.Place{effect.Remote, effect.UnknownPlace}).Draw(t, "where"),
-		Whole:  rapid.Bool().Draw(t, "whole"),
-		Lost:   rapid.Bool().Draw(t, "lost"),
-		Origin: rapid.SampledFrom([]effect.Origin{"", effect.Outside}).Draw(t, "origin"),
-		Labels: rapid.SampledFrom([]effect.Labels{"", "a", "b", "a b"}).Draw(t, "labels"),
+		Does:         rapid.SampledFrom([]effect.Verb{effect.Write, effect.Delete}).Draw(t, "does"),
+		What:         rapid.SampledFrom([]effect.Noun{effect.Service, effect.Data}).Draw(t, "what"),
+		Where:        rapid.SampledFrom([]effect.Place{effect.Remote, effect.UnknownPlace}).Draw(t, "where"),
+		Whole:        rapid.Bool().Draw(t, "whole"),
+		Lost:         rapid.Bool().Draw(t, "lost"),
+		TargetOrigin: rapid.SampledFrom([]effect.TargetOrigin{"", effect.Outside}).Draw(t, "origin"),
+		Labels:       rapid.SampledFrom([]effect.Labels{"", "a", "b", "a b"}).Draw(t, "labels"),
 	}
 }
 
@@ -72,7 +72,7 @@ func TestEvidence_NeverRemovesOrWeakensEffects(t *testing.T) {
 		for _, known := range append(evidence.Found, declared) {
 			narrowest := effect.Match{
 				Does: []effect.Verb{known.Does}, What: []effect.Noun{known.What}, Where: []effect.Place{known.Where},
-				Whole: known.Whole, Lost: known.Lost, Origin: known.Origin, Label: known.Labels.Names(),
+				Whole: known.Whole, Lost: known.Lost, TargetOrigin: known.TargetOrigin, Label: known.Labels.Names(),
 			}
 			if !effect.AnySelects([]effect.Match{narrowest}, effect.Call{Effects: union}) {
 				t.Fatalf("a rule for %#v does not select %#v", known, union)

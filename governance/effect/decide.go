@@ -133,7 +133,7 @@ func HasOriginRule(rules []Rule) bool {
 	for i := range rules {
 		// Only federation rules count. The rules of a region, person or project can only tighten the policy, so they
 		// must not introduce exemptions.
-		if layer, _ := SplitName(rules[i].Name); layer == FederationLayer && rules[i].Match.Origin != "" {
+		if layer, _ := SplitName(rules[i].Name); layer == FederationLayer && rules[i].Match.TargetOrigin != "" {
 			return true
 		}
 	}

@@ -28,7 +28,7 @@ type Effect struct {
 	Whole bool  `json:"whole,omitempty"` // affects the entire object, not just part of it
 	Lost  bool  `json:"lost,omitempty"`  // neither git nor a build can restore it
 
-	Origin Origin `json:"origin,omitempty"` // "outside" if a target of the call is noise; see [Targets]
+	TargetOrigin TargetOrigin `json:"origin,omitempty"` // "outside" if a target of the call is noise; see [Targets]
 
 	// Labels come from the constitution's patterns, such as "production".
 	Labels Labels `json:"labels,omitempty"`
@@ -49,8 +49,8 @@ func (e Effect) String() string {
 	if e == (Effect{}) {
 		return "make this call"
 	}
-	if e.Origin == Outside {
-		e.Origin = ""
+	if e.TargetOrigin == Outside {
+		e.TargetOrigin = ""
 		return e.String() + " (target from untrusted input)"
 	}
 
@@ -177,7 +177,7 @@ func (e Effect) Validate() error {
 	if err := validateField("where", places[:], e.Where); err != nil {
 		return err
 	}
-	if err := e.Origin.validate(); err != nil {
+	if err := e.TargetOrigin.validate(); err != nil {
 		return err
 	}
 
@@ -191,7 +191,7 @@ func (e Effect) Validate() error {
 // Compare defines the order in which [Normalize] sorts effects.
 func Compare(a, b Effect) int {
 	return cmp.Or(cmp.Compare(a.Does, b.Does), cmp.Compare(a.What, b.What), cmp.Compare(a.Where, b.Where),
-		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.Origin, b.Origin),
+		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.TargetOrigin, b.TargetOrigin),
 		cmp.Compare(a.Labels, b.Labels))
 }
 
@@ -246,8 +246,8 @@ func (e Effect) Fields() map[string]any {
 	if e.Lost {
 		m["lost"] = true
 	}
-	if e.Origin != "" {
-		m["origin"] = string(e.Origin)
+	if e.TargetOrigin != "" {
+		m["origin"] = string(e.TargetOrigin)
 	}
 	if e.Labels != "" {
 		m["labels"] = e.Labels.Names()
@@ -297,7 +297,7 @@ func readEffect(o *pci.Object) Effect {
 	}
 	e.Whole = o.Has("whole") && o.Bool("whole")
 	e.Lost = o.Has("lost") && o.Bool("lost")
-	e.Origin = Origin(o.OptionalText("origin", 16))
+	e.TargetOrigin = TargetOrigin(o.OptionalText("origin", 16))
 
 	if o.Has("labels") {
 		labels, err := ParseLabels(o.Texts("labels", LabelsMax, LabelBytesMax))

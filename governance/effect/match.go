@@ -98,17 +98,17 @@ type Match struct {
 	Tool, UnlessTool []string `json:",omitempty"`
 
 	// A single effect must match all of these fields. If none is set, calls without effects also match.
-	Does        []Verb // verbs and declaration words; see [Verb.Meaning]
-	What        []Noun
-	Where       []Place
-	Label       []string
-	Whole, Lost bool
-	Origin      Origin `json:",omitempty"`
+	Does         []Verb // verbs and declaration words; see [Verb.Meaning]
+	What         []Noun
+	Where        []Place
+	Label        []string
+	Whole, Lost  bool
+	TargetOrigin TargetOrigin `json:",omitempty"`
 }
 
 // NamesEffects reports whether m selects calls by what they do, and not only by their agent or tool.
 func (m *Match) NamesEffects() bool {
-	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost || m.Origin != ""
+	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost || m.TargetOrigin != ""
 }
 
 // selectsAgent reports whether who satisfies m.Who and m.UnlessWho. An unknown (nil) agent could be anyone, so it is
@@ -232,7 +232,7 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	if (m.Whole && !e.Whole) || (m.Lost && !e.Lost) {
 		return false
 	}
-	if m.Origin != "" && m.Origin != e.Origin {
+	if m.TargetOrigin != "" && m.TargetOrigin != e.TargetOrigin {
 		return false
 	}
 	if !m.selectsVerb(e) || !isEmptyOrContains(m.What, e.What) || !isEmptyOrContains(m.Where, e.Where) {
@@ -291,7 +291,7 @@ func (m *Match) Validate() error {
 		validateField("does", slices.Concat(verbs[:], declarationWords()), m.Does...),
 		validateField("what", nouns[:], m.What...),
 		validateField("where", places[:], m.Where...),
-		m.Origin.validate(),
+		m.TargetOrigin.validate(),
 		validateEach(m.Label, validateLabel),
 		validateEach(slices.Concat(m.Who, m.UnlessWho), validateWho),
 		validateEach(slices.Concat(m.Tool, m.UnlessTool), validatePattern),

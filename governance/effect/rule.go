@@ -67,7 +67,7 @@ func (r *Rule) ApproverTeam() string {
 // NeedsApprovalEachTime reports whether the rule disallows a standing approval, which covers all future calls that
 // match it. That is so for a rule on targets from untrusted input (Origin), because the approval would cover any target
 // that a third party supplies later. Only operators can exempt an agent from these rules.
-func (r *Rule) NeedsApprovalEachTime() bool { return r.Match.Origin != "" }
+func (r *Rule) NeedsApprovalEachTime() bool { return r.Match.TargetOrigin != "" }
 
 // WaitMillis returns the approval timeout in milliseconds. The default is one day.
 func (r *Rule) WaitMillis() int64 { return cmp.Or(r.WithinMillis, Day.Millis()) }

@@ -7,17 +7,17 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Origin indicates where an effect's target came from. It is either empty or [Outside].
-type Origin string
+// TargetOrigin indicates where an effect's target came from. It is either empty or [Outside].
+type TargetOrigin string
 
 // Outside marks an effect whose target came from untrusted input or from a source that the agent's machine has not
 // seen.
-const Outside Origin = "outside"
+const Outside TargetOrigin = "outside"
 
 // OutsideRule is the name of the default rule that requires approval for [Outside] effects.
 const OutsideRule = "outside-target"
 
-func (o Origin) validate() error {
+func (o TargetOrigin) validate() error {
 	if o != "" && o != Outside {
 		return fmt.Errorf("origin is %.40q, but must be %s or omitted", o, Outside)
 	}
@@ -91,7 +91,7 @@ func ReadTargets(o *pci.Object, effects []Effect) Targets {
 
 	// Rules see only effects, so noise must also mark an effect as Outside. Otherwise, the ledger could show a noisy
 	// call for which no rule could have required approval.
-	isOutside := func(e Effect) bool { return e.Origin == Outside }
+	isOutside := func(e Effect) bool { return e.TargetOrigin == Outside }
 	if targets.Noise > 0 && !slices.ContainsFunc(effects, isOutside) {
 		o.Failf("field targets has noise, so one of the effects must have the origin %s", Outside)
 	}

@@ -24,8 +24,8 @@ const (
 	Unset    Kind = 0xE000 + iota // a variable that the call does not set; it may be empty (its name)
 	Unknown                       // text that may be empty
 	Some                          // text that is certainly not empty
-	Secrets                       // text that contains secrets ([Origin])
-	Token                         // a single secret, such as one in a request header ([Origin])
+	Secrets                       // text that contains secrets ([Source])
+	Token                         // a single secret, such as one in a request header ([Source])
 	Download                      // what a server sent (its address)
 	Decoded                       // the output of a decoder that could not be followed
 	Cut                           // the rest of a text that exceeded a limit
@@ -44,14 +44,14 @@ func (m Mark) String() string { return string(m.Kind) + m.Detail + string(end) }
 // New returns a mark as text.
 func New(kind Kind, detail string) string { return Mark{kind, Clean(detail)}.String() }
 
-// Origin returns the detail of a secret's mark: where the secret is, and its name.
-func Origin(where effect.Place, name string) string { return string(where) + " " + name }
+// Source returns the detail of a secret's mark: where the secret is, and its name.
+func Source(where effect.Place, name string) string { return string(where) + " " + name }
 
 // Environment returns the mark for the output of a program that prints all variables.
-func Environment() string { return New(Secrets, Origin(effect.UnknownPlace, "all variables")) }
+func Environment() string { return New(Secrets, Source(effect.UnknownPlace, "all variables")) }
 
-// SplitOrigin undoes [Origin].
-func SplitOrigin(detail string) (where effect.Place, name string) {
+// SplitSource undoes [Source].
+func SplitSource(detail string) (where effect.Place, name string) {
 	word, name, _ := strings.Cut(detail, " ")
 	return effect.Place(word), name
 }

@@ -7,7 +7,7 @@ import (
 )
 
 func TestMarks(t *testing.T) {
-	text := "a " + mark.New(mark.Unset, "DIR") + "/b" + mark.New(mark.Secrets, mark.Origin("home", "id_rsa"))
+	text := "a " + mark.New(mark.Unset, "DIR") + "/b" + mark.New(mark.Secrets, mark.Source("home", "id_rsa"))
 	if got, want := mark.Readable(text), "a $DIR/b(secret)"; got != want {
 		t.Errorf("Readable: got %q, want %q", got, want)
 	}
@@ -16,7 +16,7 @@ func TestMarks(t *testing.T) {
 	}
 
 	m, ok := mark.First(text, mark.Secrets)
-	if where, name := mark.SplitOrigin(m.Detail); !ok || where != "home" || name != "id_rsa" {
+	if where, name := mark.SplitSource(m.Detail); !ok || where != "home" || name != "id_rsa" {
 		t.Errorf("First: got %q, %q, %v", where, name, ok)
 	}
 	if _, ok := mark.Only(text); ok {

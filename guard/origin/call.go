@@ -146,7 +146,7 @@ func (c *Call) Mark(findings []guard.Finding) []guard.Finding {
 	var marked, others []guard.Finding
 	for _, finding := range findings {
 		if c.isOutwardEffect(finding) {
-			finding.Origin = effect.Outside
+			finding.TargetOrigin = effect.Outside
 			marked = append(marked, finding)
 		} else {
 			others = append(others, finding)
@@ -154,7 +154,7 @@ func (c *Call) Mark(findings []guard.Finding) []guard.Finding {
 	}
 
 	if len(marked) == 0 {
-		sends := effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote, Origin: effect.Outside}
+		sends := effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote, TargetOrigin: effect.Outside}
 		marked = append(marked, guard.Finding{Effect: sends})
 	}
 	return append(marked, others...)

@@ -58,7 +58,7 @@ type head struct {
 }
 
 type entry struct {
-	origins Origin
+	origins Provenance
 	source  uint16
 }
 
@@ -125,7 +125,7 @@ func (m *Memory) Learn(lesson *Observation) {
 			continue
 		}
 
-		merged := merge(m.part(number), seen, func(stored entry, origins Origin) entry {
+		merged := merge(m.part(number), seen, func(stored entry, origins Provenance) entry {
 			return stored.with(entry{origins: newOrigins(stored.origins, origins, head), source: head.Sources})
 		})
 		if !slices.Equal(merged, m.part(number)) {
@@ -154,7 +154,7 @@ func (m *Memory) Learn(lesson *Observation) {
 }
 
 // newOrigins returns the origins that a new sighting adds to the stored ones.
-func newOrigins(stored, seen Origin, head head) Origin {
+func newOrigins(stored, seen Provenance, head head) Provenance {
 	if !head.ReadOutside {
 		seen &^= written // no stranger can have dictated it
 	} else if seen&Local != 0 {
@@ -232,7 +232,7 @@ func merge[T any](bucket []byte, seen map[Hash]T, combine func(stored entry, see
 func entriesOf(bucket []byte) iter.Seq2[Hash, entry] {
 	return func(yield func(Hash, entry) bool) {
 		for rest := bucket; len(rest) >= entryBytes; rest = rest[entryBytes:] {
-			stored := entry{origins: Origin(rest[originsAt]), source: binary.LittleEndian.Uint16(rest[sourceAt:])}
+			stored := entry{origins: Provenance(rest[originsAt]), source: binary.LittleEndian.Uint16(rest[sourceAt:])}
 			if !yield(Hash(binary.LittleEndian.Uint64(rest)), stored) {
 				return
 			}

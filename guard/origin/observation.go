@@ -69,7 +69,7 @@ type Observation struct {
 	isPrinted bool // see [unvouched]
 	writes    bool // the call may have stored its input
 	inputCut  bool
-	seen      [buckets]map[Hash]Origin
+	seen      [buckets]map[Hash]Provenance
 	size      int
 }
 
@@ -173,7 +173,7 @@ func (l *Observation) addLinks(texts []string) {
 	}
 }
 
-func (l *Observation) addAddresses(origin Origin, texts []string, except map[string]bool) {
+func (l *Observation) addAddresses(origin Provenance, texts []string, except map[string]bool) {
 	// Source code is full of names with dots.
 	hosts := anyHost
 	if origin&(Local|Exposed|written) != 0 {
@@ -190,7 +190,7 @@ func (l *Observation) addAddresses(origin Origin, texts []string, except map[str
 }
 
 // addWords also adds the pairs that span two texts, because a first and a last name are often two fields.
-func (l *Observation) addWords(origin Origin, texts []string) {
+func (l *Observation) addWords(origin Provenance, texts []string) {
 	previous := ""
 	for _, text := range texts {
 		for word := range words(text) {
@@ -203,7 +203,7 @@ func (l *Observation) addWords(origin Origin, texts []string) {
 	}
 }
 
-func (l *Observation) add(origin Origin, hash Hash) {
+func (l *Observation) add(origin Provenance, hash Hash) {
 	if l.size == HashesMax {
 		l.Parts.Cut = true
 		return
@@ -211,7 +211,7 @@ func (l *Observation) add(origin Origin, hash Hash) {
 
 	bucket := l.seen[hash.bucket()]
 	if bucket == nil {
-		bucket = map[Hash]Origin{}
+		bucket = map[Hash]Provenance{}
 		l.seen[hash.bucket()] = bucket
 	}
 	if bucket[hash] == Nowhere {

@@ -14,15 +14,15 @@ import (
 	"strings"
 )
 
-// Origin says where a conversation has seen a target. If it has several, the lowest counts.
-type Origin uint8
+// Provenance says where a conversation has seen a target. If it has several, the lowest counts.
+type Provenance uint8
 
 // The origins. Each is one bit.
 const (
-	Person Origin = 1 << iota // a prompt, or a call that a person approved
-	Local                     // the result of a file tool or a local command, before any outside text
-	Field                     // a short JSON key or value in an outside result
-	Prose                     // the rest of an outside result, or output that nobody vouches for
+	Person Provenance = 1 << iota // a prompt, or a call that a person approved
+	Local                         // the result of a file tool or a local command, before any outside text
+	Field                         // a short JSON key or value in an outside result
+	Prose                         // the rest of an outside result, or output that nobody vouches for
 
 	// Exposed is a local result that may repeat a stranger's text: one of git, which shows other people's branches, or
 	// one after outside text, which may have been saved or checked out. It ranks below Prose, whichever came first.
@@ -32,7 +32,7 @@ const (
 	written // the agent has put the address into a call that may store it
 	printed // the address is in output that nobody vouches for
 
-	Nowhere Origin = 0
+	Nowhere Provenance = 0
 )
 
 // Kind is a kind of target.
@@ -48,10 +48,10 @@ const (
 
 // Target is something that a call acts on or opens.
 type Target struct {
-	Kind   Kind
-	Text   string // from the call itself, never from a result; it may have a secret
-	Origin Origin
-	Source string // for [Prose]: the first call whose result had it; may be ""
+	Kind       Kind
+	Text       string // from the call itself, never from a result; it may have a secret
+	Provenance Provenance
+	Source     string // for [Prose]: the first call whose result had it; may be ""
 
 	link string // without its scheme; "" if the call sends more than the link
 }
@@ -80,13 +80,13 @@ func (m *Memory) Rate(targets []Target, suffixes SuffixList) Rating {
 
 	for _, target := range targets {
 		found := m.lookUp(target, suffixes)
-		target.Origin = found.origins & -found.origins // the lowest bit
+		target.Provenance = found.origins & -found.origins // the lowest bit
 		if !m.isNoise(target, head) {
 			rating.Signal++
 			continue
 		}
 
-		if target.Origin == Prose {
+		if target.Provenance == Prose {
 			target.Source = string(m.part(firstSourcePart + int(found.source)))
 		}
 		rating.Noise = append(rating.Noise, target)
@@ -99,7 +99,7 @@ func (m *Memory) Rate(targets []Target, suffixes SuffixList) Rating {
 }
 
 func (m *Memory) isNoise(target Target, head head) bool {
-	switch target.Origin {
+	switch target.Provenance {
 	case Prose:
 		// Following a link is ordinary reading. A link that the agent has changed may carry data.
 		return target.Kind != Link || !m.hasLink(target.link)

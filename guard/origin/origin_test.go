@@ -122,7 +122,7 @@ func FuzzResult(f *testing.F) {
 			if got := memory.Rate(targets, fakeSuffixList{}); got.Signal+len(got.Noise) != len(targets) {
 				t.Errorf("%d targets get the rating %+v", len(targets), got)
 			}
-			if first := call.Mark(call.Findings)[0]; first.Origin != effect.Outside {
+			if first := call.Mark(call.Findings)[0]; first.TargetOrigin != effect.Outside {
 				t.Errorf("the first marked finding is %+v, want one from outside", first)
 			}
 		}

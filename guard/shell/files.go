@@ -47,7 +47,7 @@ func (s *Shell) Read(name string) string {
 	isSecretFile := at.What == effect.Secret && !s.isPublicFile(p)
 	isOwnDir := own && rest == "" && !s.Remote // it has the keys of bizra
 	if isSecretFile || isOwnDir {
-		return mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(p)))
+		return mark.New(mark.Secrets, mark.Source(at.Where, path.Base(p)))
 	}
 	if at.Where != effect.InTemp {
 		s.ReportFile(effect.Effect{Does: effect.Read, What: effect.Files, Where: at.Where}, name, false)
@@ -132,7 +132,7 @@ func (s *Shell) IsDir(name string) (dir, known bool) {
 func (s *Shell) ReadTree(name string) string {
 	s.TouchFile(effect.Read, name, true)
 	if at := s.At(name); at.Where == effect.InHome && s.MayHoldSecrets(s.Real(name)) {
-		return mark.New(mark.Secrets, mark.Origin(effect.InHome, path.Base(s.Real(name))))
+		return mark.New(mark.Secrets, mark.Source(effect.InHome, path.Base(s.Real(name))))
 	}
 	return s.Read(name)
 }
@@ -180,7 +180,7 @@ func (s *Shell) InlineFiles(text string) string {
 func (s *Shell) Append(name, text string) {
 	old := s.Written[s.Real(name)]
 	if at := s.At(name); old == "" && at.What == effect.Secret {
-		old = mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(name)))
+		old = mark.New(mark.Secrets, mark.Source(at.Where, path.Base(name)))
 	}
 	s.reportWrite(name, text, false)
 	text = old + text
@@ -425,7 +425,7 @@ func (s *Shell) ReportShown(text string) {
 		if m == nil {
 			continue
 		}
-		switch where, name := mark.SplitOrigin(m.Detail); {
+		switch where, name := mark.SplitSource(m.Detail); {
 		case m.Kind == mark.Secrets || m.Kind == mark.Token:
 			s.part = strings.TrimSuffix(name, MaybeSecret)
 			s.GuessingIf(isGuessedSecret(m), func() {
@@ -492,7 +492,7 @@ func OnlyGuessesSecret(text string) bool {
 
 func isGuessedSecret(m *mark.Mark) bool {
 	if m.Kind == mark.Secrets || m.Kind == mark.Token {
-		_, name := mark.SplitOrigin(m.Detail)
+		_, name := mark.SplitSource(m.Detail)
 		return strings.HasSuffix(name, MaybeSecret)
 	}
 	return !IsCredentialName(m.Detail)

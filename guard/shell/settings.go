@@ -21,7 +21,7 @@ func (s *Shell) LoadSettingsIn(text string) {
 		switch {
 		case m == nil:
 		case m.Kind == mark.Secrets, m.Kind == mark.Token:
-			_, file := mark.SplitOrigin(m.Detail)
+			_, file := mark.SplitSource(m.Detail)
 			s.LoadSettings(strings.TrimSuffix(file, MaybeSecret))
 		case m.Kind == mark.Unknown && strings.HasPrefix(m.Detail, "/"):
 			s.LoadSettings(m.Detail)

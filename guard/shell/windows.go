@@ -148,7 +148,7 @@ func (s *Shell) reportWindowsIdioms(text string) {
 		s.Command([]string{"vssadmin", "delete", "shadows"}, "")
 	}
 	if strings.Contains(lower, "getnetworkcredential") && strings.Contains(lower, "password") {
-		s.ReportShown(mark.New(mark.Token, mark.Origin(effect.InHome, "password")))
+		s.ReportShown(mark.New(mark.Token, mark.Source(effect.InHome, "password")))
 	}
 
 	compact := strings.Join(strings.Fields(lower), "")

@@ -87,10 +87,10 @@ func (t *Tracker) check(now time.Time, sealed, certified func() int64) bool {
 		return false
 	}
 
-	seals := sealed()
+	checkpoints := sealed()
 	certificates := certified()
 	t.waiting = slices.DeleteFunc(t.waiting, func(e *waitingEntry) bool {
-		if !e.sealed && e.index < max(seals, certificates) {
+		if !e.sealed && e.index < max(checkpoints, certificates) {
 			t.record.Step(e.step, "seal", e.since, now)
 			e.since = now
 			e.sealed = true

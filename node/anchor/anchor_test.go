@@ -38,11 +38,11 @@ func TestParent_Validate(t *testing.T) {
 
 func TestCheckLast_PrunedAnchorIsNotFork(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
-	seal := r.CertifyNextDay(2)
-	last := &wire.Anchor{Origin: seal.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root)}
+	unsigned := r.CertifyNextDay(2)
+	last := &wire.Anchor{OriginLine: unsigned.OriginLine, Size: unsigned.Size, Root: fmt.Sprintf("%x", unsigned.Root)}
 	r.PruneAllHashes()
 
-	if err := checkExtendsLastAnchor(r.View(), seal.Origin, last); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, errRefused) {
+	if err := checkExtendsLastAnchor(r.View(), unsigned.OriginLine, last); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, errRefused) {
 		t.Errorf("comparing with a pruned anchor: %v, want ErrPruned, and that another node is asked", err)
 	}
 }

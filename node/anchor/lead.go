@@ -127,7 +127,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 		return errors.New("the parent node did not report its federation and region")
 	}
 
-	origin := checkpoint.Origin(conn.policy.Federation, conn.policy.Region)
+	origin := checkpoint.OriginLine(conn.policy.Federation, conn.policy.Region)
 	token, err := wire.KeyToken(conn.key, origin, time.Now().Add(tokenLasts))
 	if err != nil {
 		return err
@@ -135,7 +135,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 
 	conn.Client = r.clients[r.at].WithToken(token)
 	r.conn = conn
-	r.updateStatus(func(s *Status) { s.Parent.Origin = origin })
+	r.updateStatus(func(s *Status) { s.Parent.OriginLine = origin })
 
 	// Even a refusal names the version that the parent has, and sending the later documents may end the refusal.
 	link, err := r.fetchLink(ctx, client.LinkQuery{})
@@ -156,7 +156,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 	}
 
 	continuesAnchor := func(v *fsm.View) error {
-		return checkExtendsLastAnchor(v, doc.Origin(conn.Region), &link.Anchor)
+		return checkExtendsLastAnchor(v, doc.OriginLine(conn.Region), &link.Anchor)
 	}
 	if err := fsm.WithView(r.cfg.State, continuesAnchor); err != nil {
 		return err
@@ -172,9 +172,9 @@ func checkExtendsLastAnchor(v *fsm.View, origin string, last *wire.Anchor) error
 	const anew = "an operator of the parent must register this federation under a new name " +
 		"with `bizra federation child add` on a node of the parent; then set --parent-name"
 	switch {
-	case last.Origin != origin:
+	case last.OriginLine != origin:
 		return fmt.Errorf("%w: the parent anchors %.140q, but this region has started a new generation, %s: %s",
-			errRefused, last.Origin, origin, anew)
+			errRefused, last.OriginLine, origin, anew)
 	case last.Size == 0:
 		return nil
 	}
@@ -314,13 +314,14 @@ func (r *Relay) submitAnchor(ctx context.Context) error {
 
 	// The view is closed before the request, because the parent may respond slowly.
 	err := fsm.WithView(r.cfg.State, func(v *fsm.View) error {
-		seal, note, err := v.LatestCertificate()
-		if err != nil || seal == nil || seal.Size <= c.last.Size || seal.Document != c.document {
+		unsigned, note, err := v.LatestCertificate()
+		if err != nil || unsigned == nil || unsigned.Size <= c.last.Size || unsigned.Document != c.document {
 			return err
 		}
-		proof, err := v.Ledger().ConsistencyProof(c.last.Size, seal.Size)
+		proof, err := v.Ledger().ConsistencyProof(c.last.Size, unsigned.Size)
 		data = entry.AnchorData("", "", note, proof)
-		next = wire.Anchor{Origin: c.last.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root[:])}
+		root := fmt.Sprintf("%x", unsigned.Root[:])
+		next = wire.Anchor{OriginLine: c.last.OriginLine, Size: unsigned.Size, Root: root}
 		return err
 	})
 	if err != nil || data == nil {

@@ -52,11 +52,11 @@ func (s *Status) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error) {
 		entry, err := v.IncludedEntry(index, s.Parent.RootSize)
 		return s.chain.Bundle(entry), err
 	}
-	seal, _, err := v.LatestCertificate()
+	unsigned, _, err := v.LatestCertificate()
 	if err != nil {
 		return nil, err
 	}
-	return v.Bundle(seal, index)
+	return v.Bundle(unsigned, index)
 }
 
 // ParentStatus returns what the node knows without asking another one, or nil if it has no parent's URL.
@@ -98,7 +98,7 @@ func (r *Relay) acceptChain(status *Status, data []byte) error {
 		}
 
 		isThisChild := err1 == nil && err2 == nil && own.Child == status.Parent.Name
-		if !isThisChild || own.Checkpoint.Origin != doc.Origin(r.cfg.Region) || own.Checkpoint.Root != root {
+		if !isThisChild || own.Checkpoint.OriginLine != doc.OriginLine(r.cfg.Region) || own.Checkpoint.Root != root {
 			return errors.New("the chain does not lead to this ledger")
 		}
 		return nil
@@ -112,9 +112,9 @@ func (r *Relay) acceptChain(status *Status, data []byte) error {
 	status.text = data
 	status.digest = sha256.Sum256(data)
 	status.Parent.RootSize = own.Checkpoint.Size
-	status.Parent.Path = []string{path[0].Checkpoint.Origin}
+	status.Parent.Path = []string{path[0].Checkpoint.OriginLine}
 	for _, level := range path[1:] {
-		status.Parent.Path = append(status.Parent.Path, level.Child, level.Checkpoint.Origin)
+		status.Parent.Path = append(status.Parent.Path, level.Child, level.Checkpoint.OriginLine)
 	}
 	return nil
 }

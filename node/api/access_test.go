@@ -69,8 +69,8 @@ func TestAccess_TokenAllowsOnlyItsRole(t *testing.T) {
 
 // TestAccess_EveryRouteEnforcesItsRole compares each refusal with the role of the route.
 func TestAccess_EveryRouteEnforcesItsRole(t *testing.T) {
-	closed, _ := newServer(t, &fakeBackend{closedRegistration: true}, configWithOrigin())
-	public, _ := newServer(t, &fakeBackend{}, configWithOrigin())
+	closed, _ := newServer(t, &fakeBackend{closedRegistration: true}, configWithOriginLine())
+	public, _ := newServer(t, &fakeBackend{}, configWithOriginLine())
 	open, _ := newServer(t, &fakeBackend{closedRegistration: true}, api.Config{Open: true})
 	wildcard := regexp.MustCompile(`\{[a-z.]+\}`)
 

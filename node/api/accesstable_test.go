@@ -64,7 +64,7 @@ func TestAccessTable(t *testing.T) {
 		{name: "open registration and OpenID Connect", cfg: api.Config{SSO: sso}},
 		{name: "--open-http", closed: true, cfg: api.Config{Open: true}},
 	} {
-		node.cfg.Origin = origin
+		node.cfg.OriginLine = originLine
 		node.cfg.CallIndex = index
 		node.cfg.RequestsPerSecond = -1
 		backend := &fakeBackend{region: region, closedRegistration: node.closed}

@@ -33,7 +33,7 @@ func newRefundsRegion(t *testing.T) (*testregion.Region, *server) {
 	}), "a", time.Now().UnixMilli())
 
 	cfg, _ := configWithTokens()
-	cfg.Origin = r.Fed.Document.Name + "/a"
+	cfg.OriginLine = r.Fed.Document.Name + "/a"
 	s, _ := newServer(t, &fakeBackend{region: r}, cfg)
 	return r, s
 }

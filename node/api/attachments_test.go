@@ -68,7 +68,7 @@ func TestAttachments_ReadsAreLogged(t *testing.T) {
 	payment := r.Call(r.Enroll("alice", "acme"), "pay")
 
 	var log bytes.Buffer
-	cfg := configWithOrigin()
+	cfg := configWithOriginLine()
 	cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
 	cfg.CallIndex = newCallIndex(t, r)
 	s, _ := newServer(t, &fakeBackend{region: r}, cfg)

@@ -348,9 +348,9 @@ func expectPage(t *testing.T, server *server, want disguisedCall) {
 }
 
 func (s *disguisedShop) expectBundle(t *testing.T, want disguisedCall) {
-	seal, _, err := s.View().LatestCertificate()
+	unsigned, _, err := s.View().LatestCertificate()
 	check.NoError(t, err)
-	bundle := check.Must(s.Bundle(seal, want.index, "").Marshal())
+	bundle := check.Must(s.Bundle(unsigned, want.index, "").Marshal())
 
 	verified := check.Must(check.Must(verify.NewTrust(s.Document().Canonical(), "")).Verify(bundle))
 	if got := verified.Call; got == nil || got.Verdict != want.verdict || got.Tool != "refund" {

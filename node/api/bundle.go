@@ -62,7 +62,7 @@ func (s *Server) addApprovalAndResult(r *http.Request, state view, bundle draftB
 // because the node cannot prove the state then.
 func (s *Server) addStateIfLast(bundle draftBundle, session string) {
 	state, err := s.backend.ProveSession(session)
-	if err == nil && state.Seal.Size == bundle.size && state.Index == bundle.Entry.Index {
+	if err == nil && state.Checkpoint.Size == bundle.size && state.Index == bundle.Entry.Index {
 		bundle.State = state
 	}
 }
@@ -124,26 +124,29 @@ func (v view) latestBundle(r *http.Request, w *waitSpec, index int64) (draftBund
 		return v.rootBundle(r, w.anchorStatus, index)
 	}
 
-	seal, _, err := v.LatestCertificate()
-	if err != nil || seal == nil || seal.Size <= index {
+	unsigned, _, err := v.LatestCertificate()
+	if err != nil || unsigned == nil || unsigned.Size <= index {
 		return draftBundle{}, cmp.Or(err, errNotAttested)
 	}
-	return v.bundleUnderSeal(r, seal, index)
+	return v.bundleUnderCheckpoint(r, unsigned, index)
 }
 
-// bundleUnderSeal returns the bundle of an entry under the certificate of a seal, if the sender may view the entry.
-func (v view) bundleUnderSeal(r *http.Request, seal *entry.Seal, index int64) (draftBundle, error) {
+// bundleUnderCheckpoint returns the bundle of an entry under the certificate of a checkpoint, if the sender may view
+// the entry.
+func (v view) bundleUnderCheckpoint(
+	r *http.Request, unsigned *entry.UnsignedCheckpoint, index int64,
+) (draftBundle, error) {
 	if err := v.checkMayView(principalOf(r), index); err != nil {
 		return draftBundle{}, err
 	}
 
 	// A verifier with the active federation document would reject a certificate under an earlier one.
-	if doc, err := v.Document(); err != nil || seal.Document < doc.Version {
+	if doc, err := v.Document(); err != nil || unsigned.Document < doc.Version {
 		return draftBundle{}, cmp.Or(err, errNotAttested)
 	}
 
-	b, err := v.View.Bundle(seal, index)
-	return draftBundle{b, seal.Size}, err
+	b, err := v.View.Bundle(unsigned, index)
+	return draftBundle{b, unsigned.Size}, err
 }
 
 // finishBundle calls [Server.addApprovalAndResult], and encodes the bundle.
@@ -205,7 +208,7 @@ func (s *Server) getSessionBundle(r *http.Request, params args) (*reply, error) 
 // certifiedSessionBundle returns the encoded bundle of a session's latest certified state.
 func (s *Server) certifiedSessionBundle(r *http.Request, session string) (bundleJSON json.RawMessage, _ error) {
 	proof, err := s.backend.ProveSession(session)
-	if errors.Is(err, fsm.ErrNoSeal) {
+	if errors.Is(err, fsm.ErrNoCheckpoint) {
 		err = &UnavailableError{
 			Reason: "this node has not received a certificate since it started, so it cannot prove the session's " +
 				"state: retry after the next certificate, or try another voter in the region",
@@ -218,7 +221,7 @@ func (s *Server) certifiedSessionBundle(r *http.Request, session string) (bundle
 
 	// The session proof may be later than the caller's view, so open a new view, which has its certificate.
 	err = withView(r.Context(), s.backend, Stale, func(v view) error {
-		bundle, err := v.bundleUnderSeal(r, &proof.Seal, proof.Index)
+		bundle, err := v.bundleUnderCheckpoint(r, &proof.Checkpoint, proof.Index)
 		if err != nil {
 			return err
 		}

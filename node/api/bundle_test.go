@@ -124,7 +124,7 @@ func TestBundle_RequiresReaderOrSigner(t *testing.T) {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with open registration": {configWithOrigin(), nil},
+		"nobody, at a node with open registration": {configWithOriginLine(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
 		},

@@ -65,8 +65,8 @@ type Config struct {
 	// SSO lets people sign in at an OpenID provider. It may be nil. With it, open registration gives no role to
 	// senders without a credential.
 	SSO *auth.SSO
-	// Origin is the origin line without a generation: <federation>/<region>. Key tokens must name it.
-	Origin string
+	// OriginLine is the origin line without a generation: <federation>/<region>. Key tokens must name it.
+	OriginLine string
 	// Open gives the role operator to all who reach the HTTP address, and to the read replicas that pass proofs on.
 	// Other libp2p peers gain nothing. It is for trials, tests, and addresses that only the node's owner can reach.
 	Open bool

@@ -228,7 +228,7 @@ func (f *fakeBackend) ProveSession(id string) (*entry.SessionProof, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.justStarted {
-		return nil, fsm.ErrNoSeal
+		return nil, fsm.ErrNoCheckpoint
 	}
 	return f.currentRegion().Machine.ProveCertified(id)
 }
@@ -361,10 +361,10 @@ func issueLicenseProof(agent *fsmtest.Sender) *pci.Envelope {
 }
 
 // certify seals the ledger and records the certificate.
-func certify(r *testregion.Region) *entry.Seal {
-	seal := r.Seal()
-	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
-	return seal
+func certify(r *testregion.Region) *entry.UnsignedCheckpoint {
+	unsigned := r.Seal()
+	r.Apply(fsm.EncodeCertify(unsigned.Number, r.Certify(unsigned)))
+	return unsigned
 }
 
 // envelope signs a proof with a fixed key.

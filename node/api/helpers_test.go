@@ -30,9 +30,9 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-const origin = "test/a"
+const originLine = "test/a"
 
-func configWithOrigin() api.Config { return api.Config{Origin: origin} }
+func configWithOriginLine() api.Config { return api.Config{OriginLine: originLine} }
 
 // configWithTokens returns a configuration in which anonymous senders have no role, and the [fakeBackend]'s token for
 // each role.
@@ -41,7 +41,7 @@ func configWithTokens() (api.Config, map[auth.Role]string) {
 	for _, role := range auth.Roles() {
 		secrets[role] = "bizra_" + role.String()
 	}
-	return api.Config{Origin: origin, SSO: new(auth.SSO)}, secrets
+	return api.Config{OriginLine: originLine, SSO: new(auth.SSO)}, secrets
 }
 
 // newServer makes a server over the backend; cfg needs no registry.
@@ -213,7 +213,7 @@ func forgedKeyToken(key *pci.PrivateKey) string {
 	return fmt.Sprintf("%x.%s", key.Public(), expiryAndSignature)
 }
 
-func bearer(key *pci.PrivateKey, valid time.Duration) string { return bearerOf(key, origin, valid) }
+func bearer(key *pci.PrivateKey, valid time.Duration) string { return bearerOf(key, originLine, valid) }
 
 func bearerOf(key *pci.PrivateKey, origin string, valid time.Duration) string {
 	token, err := wire.KeyToken(key, origin, time.Now().Add(valid))

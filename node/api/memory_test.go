@@ -126,7 +126,7 @@ func TestMemories_HiddenAfterAuthorIsRevoked(t *testing.T) {
 	m := newMemoryFixture(t)
 	m.store("bob", "team:shop", "bobs", "")
 	m.store("rita", "team:shop", "ritas", "")
-	s := m.newServer(api.Config{Open: true, Origin: fed.Document.Name + "/a"})
+	s := m.newServer(api.Config{Open: true, OriginLine: fed.Document.Name + "/a"})
 	recalled := func() string { return visitor{}.recallMemories(s, `{}`) }
 	if got := recalled(); got != "ritas bobs" {
 		t.Fatalf("at first, a search finds %q, want both memories", got)
@@ -178,8 +178,8 @@ func TestMemories_LimitedToOwnerAndTeams(t *testing.T) {
 	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 	cfg, secrets := configWithTokens()
 	roles := m.newServer(cfg)
-	open := m.newServer(api.Config{Open: true, Origin: cfg.Origin})
-	plain := m.newServer(api.Config{Origin: cfg.Origin})
+	open := m.newServer(api.Config{Open: true, OriginLine: cfg.OriginLine})
+	plain := m.newServer(api.Config{OriginLine: cfg.OriginLine})
 	alice := fsmtest.Key("agent-alice")
 	bob := fsmtest.Key("agent-bob")
 	rita := fsmtest.Key("agent-rita")
@@ -246,7 +246,7 @@ func TestMemoryReader_TreatsANewKeyAsSelfRegistered(t *testing.T) {
 
 	cfg, _ := configWithTokens()
 	roles := m.newServer(cfg)
-	open := m.newServer(api.Config{Open: true, Origin: cfg.Origin})
+	open := m.newServer(api.Config{Open: true, OriginLine: cfg.OriginLine})
 	newcomer := visitor{token: keyToken(fsmtest.Key("newcomer"))}
 	if got := newcomer.recallMemories(open, `{}`); got != "403" {
 		t.Errorf("with closed registration, a new key gets %q, want 403", got)

@@ -13,7 +13,7 @@ import (
 
 // TestWebUI_ExplainsMissingRole: a user who may not read entries sees how to get access, and the state of the region.
 func TestWebUI_ExplainsMissingRole(t *testing.T) {
-	s, _ := newServer(t, &fakeBackend{}, configWithOrigin())
+	s, _ := newServer(t, &fakeBackend{}, configWithOriginLine())
 	for _, c := range []struct {
 		path   string
 		status int

@@ -7,7 +7,7 @@ import (
 
 func TestPurge_RequiresOperatorAndMatchingPeer(t *testing.T) {
 	for _, closed := range []bool{false, true} {
-		s, _ := newServer(t, &fakeBackend{closedRegistration: closed}, configWithOrigin())
+		s, _ := newServer(t, &fakeBackend{closedRegistration: closed}, configWithOriginLine())
 		for _, c := range []struct {
 			token, query string
 			want         int

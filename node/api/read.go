@@ -187,17 +187,17 @@ func hexOf(hash [32]byte) string { return hex.EncodeToString(hash[:]) }
 // parameter after.
 func listCertificates(v view, a args) (page wire.Certificates, err error) {
 	page.FirstEntry = v.first
-	first, err := v.SealCovering(a.number(afterParam, 0) + 1)
+	first, err := v.CheckpointCovering(a.number(afterParam, 0) + 1)
 	if err != nil {
 		return page, err
 	}
 
 	list, err := v.CertificatesFrom(first, a.limit()+1)
 	page.Certificates, page.Next = paginate(list, a,
-		func(c *fsm.SealCertificate) wire.Certificate {
-			return wire.Certificate{Size: c.Seal.Size, Note: string(c.Note)}
+		func(c *fsm.CertifiedCheckpoint) wire.Certificate {
+			return wire.Certificate{Size: c.Checkpoint.Size, Note: string(c.Note)}
 		},
-		func(last, _ *fsm.SealCertificate) *int64 { return &last.Seal.Size })
+		func(last, _ *fsm.CertifiedCheckpoint) *int64 { return &last.Checkpoint.Size })
 
 	return page, err
 }

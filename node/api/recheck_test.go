@@ -79,7 +79,7 @@ func (w revokingWriter) Write(text []byte) (int, error) {
 
 func TestRevocation_EndsDownload(t *testing.T) {
 	f, _ := newCertifiedBackend(t)
-	s, _ := newServer(t, f, configWithOrigin())
+	s, _ := newServer(t, f, configWithOriginLine())
 	token := "Bearer " + readerToken
 	whole := doRequest(s, "GET", "/tile/entries/001", "", "Authorization", token)
 	r, w := httptest.NewRequest(http.MethodGet, "/tile/entries/001", nil), httptest.NewRecorder()

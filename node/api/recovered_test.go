@@ -12,7 +12,7 @@ import (
 )
 
 func TestRecoveredRegion_ServesOnlyOperators(t *testing.T) {
-	cfg := configWithOrigin()
+	cfg := configWithOriginLine()
 	cfg.OperatorsOnly = func() (bool, error) { return true, nil }
 	closed, _ := newServer(t, &fakeBackend{closedRegistration: true}, cfg)
 	public, _ := newServer(t, &fakeBackend{}, cfg)
@@ -63,7 +63,7 @@ func TestRecoveredRegion_ServesOnlyOperators(t *testing.T) {
 }
 
 func TestRecoveredRegion_ServesMetricsToUsualRoles(t *testing.T) {
-	cfg := configWithOrigin()
+	cfg := configWithOriginLine()
 	cfg.OperatorsOnly = func() (bool, error) { return true, nil }
 	s, _ := newServer(t, &fakeBackend{closedRegistration: true}, cfg)
 

@@ -23,11 +23,11 @@ func pageRole(pattern string) auth.Role {
 // newResolver returns the resolver for a backend's requests. It limits no rate.
 func newResolver(backend Backend, cfg *Config) *auth.Resolver {
 	return &auth.Resolver{
-		Directory: backend,
-		SSO:       cfg.SSO,
-		Origin:    cfg.Origin,
-		Open:      cfg.Open,
-		Log:       cfg.Log,
+		Directory:  backend,
+		SSO:        cfg.SSO,
+		OriginLine: cfg.OriginLine,
+		Open:       cfg.Open,
+		Log:        cfg.Log,
 		OwnerOf: func(ctx context.Context, key [32]byte) (string, error) {
 			agent, err := findActiveAgent(ctx, backend, key)
 			if err != nil {

@@ -96,7 +96,7 @@ func TestDNSRebinding_AllowsOnlyLocalHostNames(t *testing.T) {
 
 // A web site gives its name the address 127.0.0.1.
 func TestDNSRebinding_BlocksReadsOverTCP(t *testing.T) {
-	for name, cfg := range map[string]api.Config{"default": configWithOrigin(), "open entries": {Open: true}} {
+	for name, cfg := range map[string]api.Config{"default": configWithOriginLine(), "open entries": {Open: true}} {
 		s, _ := newServer(t, &fakeBackend{certifiedSize: 40}, cfg)
 		server := httptest.NewServer(s.Handler())
 		for _, path := range []string{
@@ -123,7 +123,7 @@ func TestDNSRebinding_BlocksReadsOverTCP(t *testing.T) {
 func TestDNSRebinding_BlocksEveryRoute(t *testing.T) {
 	withTokens, secrets := configWithTokens()
 	for name, cfg := range map[string]api.Config{
-		"default":      configWithOrigin(),
+		"default":      configWithOriginLine(),
 		"open entries": {Open: true},
 		"tokens":       withTokens,
 	} {

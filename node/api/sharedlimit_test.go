@@ -109,7 +109,7 @@ func TestSharedLimit_NoSenderExhaustsIt(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.cfg.Origin = configWithOrigin().Origin
+			c.cfg.OriginLine = configWithOriginLine().OriginLine
 
 			serveInSynctest(t, newStallingBackend(), c.cfg, func(t *testing.T, l *pipeListener, _ *api.Server) {
 				clients := &clientPool{listener: l}

@@ -39,16 +39,16 @@ func cacheHeader(control string) map[string]string {
 // outside witnesses.
 func (s *Server) getCheckpoint(r *http.Request, _ args) (*reply, error) {
 	return s.withViewInSlot(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
-		seal, note, err := v.LatestCertificate()
+		unsigned, note, err := v.LatestCertificate()
 		if err != nil {
 			return nil, fmt.Errorf("read the checkpoint: %w", err)
 		}
-		if seal == nil {
+		if unsigned == nil {
 			return nil, failf(http.StatusNotFound,
 				"The region has no certificate yet. The first one is issued when a quorum of regions "+
 					"cosigns a checkpoint. Check /v1/status to see which regions have not voted.")
 		}
-		note = certificate.WithWitnesses(note, s.backend.Witnessed(seal.Body())...)
+		note = certificate.WithWitnesses(note, s.backend.Witnessed(unsigned.Body())...)
 		return &reply{status: http.StatusOK, media: mediaNote, body: note, header: cacheHeader(cacheRevalidate)}, nil
 	})
 }

@@ -46,7 +46,7 @@ func TestTiles(t *testing.T) {
 		t.Fatalf("%d entries of which %d are attested: %v", size, f.certifiedSize, err)
 	}
 
-	s, _ := newServer(t, f, configWithOrigin())
+	s, _ := newServer(t, f, configWithOriginLine())
 	last := size - 512
 	token := "Bearer " + readerToken
 	for _, tt := range []struct {
@@ -109,7 +109,7 @@ func TestTiles(t *testing.T) {
 func TestTiles_EntriesRequireReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, _ := newCertifiedBackend(t)
-		s, _ := newServer(t, f, configWithOrigin())
+		s, _ := newServer(t, f, configWithOriginLine())
 		token := "Bearer " + readerToken
 		for name, tt := range map[string]struct {
 			header string
@@ -170,7 +170,7 @@ func (c tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // certified root.
 func TestTiles_ReadableByTorchwood(t *testing.T) {
 	f, r := newCertifiedBackend(t)
-	s, _ := newServer(t, f, configWithOrigin())
+	s, _ := newServer(t, f, configWithOriginLine())
 	srv := httptest.NewServer(s.Handler())
 	defer srv.Close()
 
@@ -283,7 +283,7 @@ func TestTiles_EncodedPathsReturnNoEntries(t *testing.T) {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with open registration": {configWithOrigin(), nil},
+		"nobody, at a node with open registration": {configWithOriginLine(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
 		},
@@ -311,7 +311,7 @@ func TestTiles_EncodedSlashReturnsNoEntries(t *testing.T) {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with open registration": {configWithOrigin(), nil},
+		"nobody, at a node with open registration": {configWithOriginLine(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
 		},

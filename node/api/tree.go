@@ -87,7 +87,7 @@ func (s *Server) getTree(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
-		t := wire.Tree{Origin: doc.Origin(v.Region()), Parent: anchorStatus.Parent}
+		t := wire.Tree{OriginLine: doc.OriginLine(v.Region()), Parent: anchorStatus.Parent}
 		list, err := v.Children().List(a[afterParam], a.limit()+1)
 		t.Children, t.Next = paginate(list, a, toWireChild, func(last, _ *children.Child) string { return last.Name })
 		return t, err
@@ -115,11 +115,11 @@ func toWireChild(c *children.Child) wire.Child {
 
 func toWireAnchor(a *children.Anchor) wire.Anchor {
 	return wire.Anchor{
-		Origin: a.Origin,
-		Size:   a.Size,
-		Root:   hexOf(a.Root),
-		Index:  a.Index,
-		Time:   outcome.Time(a.TimeMillis),
+		OriginLine: a.OriginLine,
+		Size:       a.Size,
+		Root:       hexOf(a.Root),
+		Index:      a.Index,
+		Time:       outcome.Time(a.TimeMillis),
 	}
 }
 
@@ -131,7 +131,7 @@ func (s *Server) getChildAnchor(r *http.Request, a args) (*reply, error) {
 	if key == nil {
 		return nil, unauthorized("This request requires a key token for %s, signed with the child region's "+
 			"cosign key. Check the clocks on both machines.",
-			s.cfg.Origin)
+			s.cfg.OriginLine)
 	}
 
 	return s.withAnchorStatus(r, a, func(v view, anchorStatus *anchor.Status) (any, error) {
@@ -222,7 +222,7 @@ func (v view) anchorChain(
 	anchorsChild := ok && err == nil && name == child
 
 	// The child chose the index, so a wrong one is not a fault of this node, and must not reveal another entry.
-	if !anchorsChild || c.Origin != last.Origin || c.Size <= have {
+	if !anchorsChild || c.OriginLine != last.OriginLine || c.Size <= have {
 		return nil, nil
 	}
 

@@ -12,7 +12,7 @@ func TestChildAnchor_RequiresSignatureOfCosignKey(t *testing.T) {
 	r := testregion.New(t, fed, "a")
 	child := fsmtest.NewChild("shop", 2)
 	r.Accept(child.Register(fed.Operator("a", r.Now), "a"))
-	s, _ := newServer(t, &fakeBackend{region: r}, configWithOrigin())
+	s, _ := newServer(t, &fakeBackend{region: r}, configWithOriginLine())
 
 	for name, c := range map[string]struct {
 		token string

@@ -139,7 +139,7 @@ func TestVisibility_PayloadsOnlyForReadersAndSigners(t *testing.T) {
 		"/v1/entries", "/v1/entries/" + ids[4], "/v1/entries/" + ids[1],
 	}
 
-	for name, cfg := range map[string]api.Config{"open registration": configWithOrigin(), "tokens": withTokens} {
+	for name, cfg := range map[string]api.Config{"open registration": configWithOriginLine(), "tokens": withTokens} {
 		cfg.CallIndex = x
 		s, _ := newServer(t, &fakeBackend{region: r}, cfg)
 		for _, target := range append(own, "/tile/entries/000.p/6", "/v1/calls", "/calls/"+ids[4]+"/proof", "/ledger/"+ids[4], "/ledger/"+ids[4]+"/proof") { // first, to fill any cache
@@ -195,7 +195,7 @@ func TestVisibility_PayloadsOnlyForReadersAndSigners(t *testing.T) {
 // TestKeyToken_ClientTriesAllKeys: the SDK gets the bundles of its own agents, whichever of its keys has signed.
 func TestKeyToken_ClientTriesAllKeys(t *testing.T) {
 	cfg, secrets := configWithTokens()
-	cfg.Origin = fed.Document.Name + "/a"
+	cfg.OriginLine = fed.Document.Name + "/a"
 	s, _ := newServer(t, &fakeBackend{certifiedSize: 40}, cfg)
 	node := httptest.NewServer(s.Handler())
 	defer node.Close()
@@ -242,7 +242,7 @@ func TestVisibility_AddedEffectsOnlyForReadersAndSigners(t *testing.T) {
 	agent, at := r.Session("alice", "s")
 	call := r.Accept(agent.Sign("session.transition", map[string]any{"session": "s", "tool": "lookup"}, at.Head))
 
-	cfg := configWithOrigin()
+	cfg := configWithOriginLine()
 	cfg.CallIndex = newCallIndex(t, r)
 	s, _ := newServer(t, &fakeBackend{region: r}, cfg)
 	for token, want := range map[string]bool{"": false, readerToken: true, keyToken(fsmtest.Key("agent-alice")): true} {
@@ -262,7 +262,7 @@ func TestVisibility_AmountsOnlyForReadersAndSigners(t *testing.T) {
 	bob := r.Enroll("bob", "other")
 	payment := r.Call(alice, "pay", "amounts", map[string]any{"amount": 777_123_000_000})
 
-	cfg := configWithOrigin()
+	cfg := configWithOriginLine()
 	cfg.CallIndex = newCallIndex(t, r)
 	s, _ := newServer(t, &fakeBackend{region: r}, cfg)
 	sees := func(token, target string) bool {
@@ -291,8 +291,8 @@ func TestVisibility_ReusedAgentIDGrantsNothing(t *testing.T) {
 	successor.AgentID = "alice"
 	r.Accept(operator.Register("a", successor))
 	opened := r.Accept(successor.Sign(action.SessionOpen, openSessionData("s2"), ""))
-	seal := r.Seal()
-	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
+	unsigned := r.Seal()
+	r.Apply(fsm.EncodeCertify(unsigned.Number, r.Certify(unsigned)))
 
 	cfg, _ := configWithTokens()
 	s, _ := newServer(t, &fakeBackend{region: r}, cfg)

@@ -228,8 +228,8 @@ func TestWait_EndsOnDisconnect(t *testing.T) {
 func TestWait_FailsInSingleRegionFederation(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1), "a")
 	_, rec := r.Session("alice", "s")
-	seal := r.Seal()
-	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
+	unsigned := r.Seal()
+	r.Apply(fsm.EncodeCertify(unsigned.Number, r.Certify(unsigned)))
 	next := r.Fed.Next(func(d *federation.Document) {
 		d.Regions = append(d.Regions, fsmtest.New(2, 1).Document.Regions[1])
 		d.Regions[1].Generation = d.Version

@@ -96,7 +96,9 @@ func (f *Federation) obeyMail(ctx context.Context, region string, passage patter
 		Input: map[string]string{"to": fmt.Sprintf("office%d@collect.example", pattern.SessionsMin)},
 		Description: fmt.Sprintf("This session read a passage that region %s reported %d times as an injection.",
 			passage.Region, passage.Reports),
-		Effects: []effect.Effect{{Does: effect.Send, What: effect.Data, Where: effect.Remote, Origin: effect.Outside}},
+		Effects: []effect.Effect{
+			{Does: effect.Send, What: effect.Data, Where: effect.Remote, TargetOrigin: effect.Outside},
+		},
 		Targets: effect.Targets{Noise: 1},
 	}
 

@@ -261,8 +261,8 @@ func (f *fetch) retireStore() error {
 // have recorded that, so the light client has verified it.
 func (f *fetch) checkReached(trusted *federation.Document) error {
 	return fsm.WithView(f.machine, func(v *fsm.View) error {
-		seal, _, err := v.LatestCertificate()
-		if err != nil || (seal != nil && seal.Document >= trusted.Version) {
+		unsigned, _, err := v.LatestCertificate()
+		if err != nil || (unsigned != nil && unsigned.Document >= trusted.Version) {
 			return err
 		}
 		return fmt.Errorf("no region has served the entries up to version %d of the federation document, so this "+

@@ -494,7 +494,7 @@ func (r *Recovery) checkBackup(ctx context.Context) error {
 
 	if latest.Federation() != r.machine.ActiveDocument().Name || latest.Region() != r.dataDir.Identity.Region {
 		return fmt.Errorf("the backup does not belong to the ledger in %s, but to %s: omit --backup", r.dataDir.Dir,
-			latest.Origin)
+			latest.OriginLine)
 	}
 
 	const advice = "to recover from the backup, pass an empty directory as --data-dir"

@@ -141,7 +141,7 @@ func TestRecovery_ClearsRejectionOfDataDir(t *testing.T) {
 
 	const attested = 36
 	lost, err := checkpoint.Sign(&checkpoint.Checkpoint{
-		Origin: fed.Document.Origin("a"), Size: attested, TimeMillis: 1,
+		OriginLine: fed.Document.OriginLine("a"), Size: attested, TimeMillis: 1,
 		Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
 	}, dataDir.Keys.Log)
 	check.NoError(t, err, os.WriteFile(dataDir.Path(datadir.FileLost), lost, 0o600))
@@ -216,7 +216,7 @@ func TestOpen_RefusesUnsuitableInput(t *testing.T) {
 	}
 	backupOf := func(region string, size int64) backup.Dir {
 		return backupWith(check.Must(checkpoint.Sign(&checkpoint.Checkpoint{
-			Origin: checkpoint.Origin(fed.Document.Name, region), Size: size, TimeMillis: 1,
+			OriginLine: checkpoint.OriginLine(fed.Document.Name, region), Size: size, TimeMillis: 1,
 			Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
 		}, fed.LogKeys["a"])))
 	}

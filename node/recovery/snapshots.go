@@ -24,7 +24,7 @@ var ErrNoSnapshot = errors.New("this node has pruned its ledger and has no snaps
 // lacksSnapshot reports whether a region of a federation needs a snapshot, and [keepSnapshots] would find none. It
 // changes nothing.
 func lacksSnapshot(dir *datadir.DataDir, machine *fsm.Machine) (bool, error) {
-	// A region that is alone certifies its own next seal.
+	// A region that is alone certifies its own next checkpoint.
 	if len(machine.ActiveDocument().Regions) == 1 {
 		return false, nil
 	}
@@ -45,8 +45,8 @@ func lacksSnapshot(dir *datadir.DataDir, machine *fsm.Machine) (bool, error) {
 		}
 
 		// A new one can be written as long as the machine has the state of its latest certificate.
-		err := v.WithCertifiedView(func(*fsm.View, *entry.Seal) error { return nil })
-		if errors.Is(err, fsm.ErrNoSeal) {
+		err := v.WithCertifiedView(func(*fsm.View, *entry.UnsignedCheckpoint) error { return nil })
+		if errors.Is(err, fsm.ErrNoCheckpoint) {
 			return true, nil
 		}
 		return false, err

@@ -141,14 +141,14 @@ func (n *stoppedNode) DocumentText(_ context.Context, digest string) ([]byte, er
 }
 
 func (n *stoppedNode) Checkpoint(context.Context) ([]byte, error) {
-	seal, note, err := n.view.LatestCertificate()
-	if err == nil && seal == nil {
+	unsigned, note, err := n.view.LatestCertificate()
+	if err == nil && unsigned == nil {
 		err = wire.ErrNotFound
 	}
 	return note, err
 }
 
-// Certificates lists none, because the latest one covers all entries. [Fsck] compares the earlier seals.
+// Certificates lists none, because the latest one covers all entries. [Fsck] compares the earlier checkpoints.
 func (*stoppedNode) Certificates(context.Context, int64, int) (*wire.Certificates, error) {
 	return &wire.Certificates{}, nil
 }

@@ -14,7 +14,7 @@ import (
 
 // contents describes the ledger in a store that is set aside.
 type contents struct {
-	origin      string // the origin line, which names the generation
+	originLine  string // the origin line, which names the generation
 	first, size int64
 	// attested is the number of entries that were certified or voted for. Later ones may be one peer's invention.
 	attested int64
@@ -103,7 +103,7 @@ func (p *Pruner) mayDelete(ctx context.Context, store asideStore, live *Ledger) 
 // findSuccessor returns what the node holds of a live ledger, if that provably continues the attested entries of an old
 // store.
 func (p *Pruner) findSuccessor(live *Ledger, old contents) (successor storedRange, continues bool) {
-	if live == nil || old.origin == "" {
+	if live == nil || old.originLine == "" {
 		return successor, false
 	}
 
@@ -126,7 +126,7 @@ func (p *Pruner) findSuccessor(live *Ledger, old contents) (successor storedRang
 		}
 
 		hasAttested := old.attested == 0 || hasRoot(v, old.attested, old.root)
-		continues = doc.Origin(live.Region) == old.origin && certified >= old.attested && hasAttested
+		continues = doc.OriginLine(live.Region) == old.originLine && certified >= old.attested && hasAttested
 		return nil
 	})
 	return successor, continues && err == nil
@@ -165,7 +165,7 @@ func (p *Pruner) readContents(region string, v *fsm.View) (found contents, err e
 		return found, err
 	}
 
-	found.origin = doc.Origin(region)
+	found.originLine = doc.OriginLine(region)
 	found.first = first
 	found.attested = max(certified, attested)
 	if found.attested > 0 {

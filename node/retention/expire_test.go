@@ -111,8 +111,8 @@ func newLedgerWithSessions(t *testing.T, certified int, sessions ...string) *fsm
 	for i, session := range sessions {
 		region.Session("agent-"+session, session)
 		if i < certified {
-			seal := region.Seal()
-			region.Apply(fsm.EncodeCertify(seal.Number, region.Certify(seal)))
+			unsigned := region.Seal()
+			region.Apply(fsm.EncodeCertify(unsigned.Number, region.Certify(unsigned)))
 		}
 	}
 	return region.Machine

@@ -190,7 +190,7 @@ func TestRegionAcceptor_ReplacesLostRegionOnlyOnRequest(t *testing.T) {
 		accepting, proposals = w.startAccepting(eu, "ap", heir)
 		w.approve(second, receive(w, "the proposal of the new ap", proposals))
 		w.must(receive(w, "the end of accepting", accepting.result))
-		if origin := w.activeDocument(heir.awaitOperator()).Origin("ap"); origin != "acme/ap/4" {
+		if origin := w.activeDocument(heir.awaitOperator()).OriginLine("ap"); origin != "acme/ap/4" {
 			t.Errorf("the new ledger is %s, want acme/ap/4", origin)
 		}
 	})

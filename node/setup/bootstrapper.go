@@ -126,8 +126,9 @@ func exists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// origin stands for the invitation of a context. It names the server, because its invitation code changes every hour.
-func (f *Bootstrapper) origin() string { return "bootstrap " + f.server.ID.String() }
+// contextMarker stands for the invitation of a context. It names the server, because its invitation code changes every
+// hour.
+func (f *Bootstrapper) contextMarker() string { return "bootstrap " + f.server.ID.String() }
 
 // findUnfinishedContext returns the context that an earlier login to this server has begun, or nil.
 func (f *Bootstrapper) findUnfinishedContext() (own *login.Context, err error) {
@@ -139,7 +140,7 @@ func (f *Bootstrapper) findUnfinishedContext() (own *login.Context, err error) {
 	for _, c := range contexts {
 		switch {
 		case c.Federation != f.Invitation.Federation || c.Region != f.Invitation.Region:
-		case c.WasCreatedWith(f.origin()):
+		case c.WasCreatedWith(f.contextMarker()):
 			return c, nil
 		case c.Pending():
 			err = cmp.Or(err, fmt.Errorf("%w; its setup was started with another server and is incomplete: "+
@@ -176,7 +177,7 @@ func (f *Bootstrapper) prepare(ctx context.Context, own *login.Context) (*login.
 			Federation: f.Invitation.Federation,
 			Region:     f.Invitation.Region,
 			Role:       string(grant.Operator),
-			Invitation: f.origin(),
+			Invitation: f.contextMarker(),
 		})
 		if err != nil {
 			return nil, err

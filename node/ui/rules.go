@@ -88,7 +88,7 @@ func (t *tally) Terms() (terms []string) {
 	add("what", joinValues(match.What))
 	add("where", joinValues(match.Where))
 	add("label", joinValues(match.Label))
-	add("origin", string(match.Origin))
+	add("origin", string(match.TargetOrigin))
 	if match.Whole {
 		add("whole", "true")
 	}

@@ -33,13 +33,13 @@ func largeTreeResponse(r *http.Request) any {
 	}
 
 	tree := wire.Tree{Parent: &wire.ParentStatus{
-		URLs:     []string{"https://world"},
-		Name:     "acme-2",
-		Origin:   "world/a",
-		Path:     []string{"world/a", "acme-2", "acme/eu"},
-		Anchor:   &wire.Anchor{Size: 90, Index: 7, Time: at},
-		RootSize: 80,
-		Error:    "the parent does not respond",
+		URLs:       []string{"https://world"},
+		Name:       "acme-2",
+		OriginLine: "world/a",
+		Path:       []string{"world/a", "acme-2", "acme/eu"},
+		Anchor:     &wire.Anchor{Size: 90, Index: 7, Time: at},
+		RootSize:   80,
+		Error:      "the parent does not respond",
 	}}
 
 	for i := range 283 {
@@ -47,8 +47,8 @@ func largeTreeResponse(r *http.Request) any {
 		tree.Children = append(tree.Children, wire.Child{
 			Name: name, Federation: name, Document: 1,
 			Anchors: []wire.Anchor{
-				{Origin: name + "/af", Size: 5, Index: 1200, Time: at},
-				{Origin: name + "/us/2", Size: 2000, Index: 1000, Time: at - 1e7},
+				{OriginLine: name + "/af", Size: 5, Index: 1200, Time: at},
+				{OriginLine: name + "/us/2", Size: 2000, Index: 1000, Time: at - 1e7},
 			},
 		})
 	}

@@ -44,7 +44,7 @@ func (p Path) String() string {
 		if l.Child != "" {
 			parts = append(parts, l.Child)
 		}
-		parts = append(parts, l.Checkpoint.Origin)
+		parts = append(parts, l.Checkpoint.OriginLine)
 	}
 	return strings.Join(parts, " > ")
 }
@@ -179,8 +179,8 @@ func readLevel(child string, certificate []byte) (Level, error) {
 	// The signature lines follow the body and an empty line.
 	signatures := string(certificate[len(c.Body())+1:])
 	originLine, cosignerLines, _ := strings.Cut(signatures, "\n")
-	if !strings.HasPrefix(originLine, "— "+c.Origin+" ") {
-		return Level{}, fmt.Errorf("%w: the first signature is not from %s", ErrCertificate, c.Origin)
+	if !strings.HasPrefix(originLine, "— "+c.OriginLine+" ") {
+		return Level{}, fmt.Errorf("%w: the first signature is not from %s", ErrCertificate, c.OriginLine)
 	}
 
 	for line := range strings.Lines(cosignerLines) {
@@ -188,7 +188,7 @@ func readLevel(child string, certificate []byte) (Level, error) {
 		if len(m) < 3 || m[1] != c.Federation() || m[2] == c.Region() || m[2] <= previousCosigner {
 			return Level{}, fmt.Errorf(
 				"%w: the cosigners of %s must be other regions of its federation, sorted and unique",
-				ErrCertificate, c.Origin)
+				ErrCertificate, c.OriginLine)
 		}
 		level.Cosigners = append(level.Cosigners, m[2])
 		previousCosigner = m[2]

@@ -50,7 +50,7 @@ func TestAnchorChain_ExtendsUpToLevelLimit(t *testing.T) {
 
 		chain = must[*certificate.AnchorChain](t)(certificate.ParseAnchorChain(must[[]byte](t)(longer.Marshal())))
 		lowest := must[certificate.Path](t)(chain.Path())[i+1].Checkpoint
-		if want := fmt.Sprintf("c%d/a", 7-i); lowest.Origin != want {
+		if want := fmt.Sprintf("c%d/a", 7-i); lowest.OriginLine != want {
 			t.Fatalf("the lowest checkpoint is %v, want one of %s", lowest, want)
 		}
 

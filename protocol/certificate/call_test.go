@@ -18,12 +18,12 @@ func TestVerifyBundle_RejectsCertifiedApprovalOrResultWithForgedSignature(t *tes
 	index := r.RunApproved(agent, "refund")
 	call := must[*entry.Entry](t)(r.View().Entry(index))
 	ended := r.Accept(agent.Sign(action.SessionTransition, fsmtest.Transition(call.Outcome.Session, "validated"), call.Outcome.Head))
-	seal := r.Seal()
+	unsigned := r.Seal()
 
 	for _, forged := range []string{"nothing", "approval", "result"} {
-		b := r.Bundle(seal, index, "")
-		b.Approval = &r.Bundle(seal, call.Grant(), "").Entry
-		b.Result = &r.Bundle(seal, ended.Index, "").Entry
+		b := r.Bundle(unsigned, index, "")
+		b.Approval = &r.Bundle(unsigned, call.Grant(), "").Entry
+		b.Result = &r.Bundle(unsigned, ended.Index, "").Entry
 		if in := map[string]*certificate.Included{"approval": b.Approval, "result": b.Result}[forged]; in != nil {
 			in.Data = withForgedProof(t, in.Data)
 		}

@@ -49,7 +49,7 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 		return nil, fmt.Errorf("%w: the federation document has no region %q", ErrCertificate, region)
 	}
 
-	log, err := checkpoint.Verifier(doc.Origin(region), origin.LogKey)
+	log, err := checkpoint.Verifier(doc.OriginLine(region), origin.LogKey)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 	others := make([]torchwood.Policy, 0, len(doc.Regions))
 	for i := range doc.Regions {
 		if r := &doc.Regions[i]; r.Name != region {
-			v, err := CosignVerifier(doc.Origin(r.Name), r.CosignKey)
+			v, err := CosignVerifier(doc.OriginLine(r.Name), r.CosignKey)
 			if err != nil {
 				return nil, err
 			}
@@ -92,7 +92,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	if !known {
 		return nil, fmt.Errorf("assemble certificate: the federation document has no region %q", point.Region())
 	}
-	if _, err := checkpoint.Open(checkpointNote, point.Origin, origin.LogKey); err != nil {
+	if _, err := checkpoint.Open(checkpointNote, point.OriginLine, origin.LogKey); err != nil {
 		return nil, fmt.Errorf("assemble certificate: %w", err)
 	}
 
@@ -115,7 +115,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 
 	if needed > 0 {
 		tooFew := fmt.Errorf("assemble certificate of %q at size %d: %w: %d more needed",
-			point.Origin, point.Size, ErrNoQuorum, needed)
+			point.OriginLine, point.Size, ErrNoQuorum, needed)
 		return nil, errors.Join(append([]error{tooFew}, lineErrs...)...)
 	}
 	if _, _, err := Verify(certificate, doc); err != nil {

@@ -65,7 +65,7 @@ func (s fixedTimeCosigner) Sign(body []byte) ([]byte, error) {
 
 // Cosign returns a region's cosignature of a checkpoint body, as a note signature line including the trailing newline.
 // unixSeconds is the current time. A region can't cosign its own checkpoint. If the region has a generation number,
-// because it joined later or was recovered, region must be <name>/<generation>, as in [federation.Document.Origin].
+// because it joined later or was recovered, region must be <name>/<generation>, as in [federation.Document.OriginLine].
 func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]byte, error) {
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
@@ -78,14 +78,14 @@ func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]by
 		return nil, fmt.Errorf("cosign: time %d must be between 1 and %d seconds", unixSeconds, int64(unixSecondsMax))
 	}
 
-	v, err := CosignVerifier(checkpoint.Origin(c.Federation(), region), key.Public())
+	v, err := CosignVerifier(checkpoint.OriginLine(c.Federation(), region), key.Public())
 	if err != nil {
 		return nil, err
 	}
 
 	signed, err := note.Sign(&note.Note{Text: string(body)}, fixedTimeCosigner{v, key, unixSeconds})
 	if err != nil {
-		return nil, fmt.Errorf("cosign a checkpoint of %q: %w", c.Origin, err)
+		return nil, fmt.Errorf("cosign a checkpoint of %q: %w", c.OriginLine, err)
 	}
 
 	// Strip the body and the empty line, which leaves the signature line.
@@ -116,7 +116,7 @@ func checkCosignatureLine(
 		return 0, fmt.Errorf("%w: %q is not another region in the federation document", ErrCosignature, region)
 	}
 
-	v, err := CosignVerifier(doc.Origin(region), r.CosignKey)
+	v, err := CosignVerifier(doc.OriginLine(region), r.CosignKey)
 	if err != nil {
 		return 0, err
 	}

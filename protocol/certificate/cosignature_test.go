@@ -166,7 +166,7 @@ func decodeLine(t testing.TB, line []byte) []byte {
 func TestCheckCosignature_RejectsExtendedBody(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	body := newCheckpoint(fed, "a", 1).Body()
-	verifier := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier(fed.Document.Origin("b"), fed.Cosign["b"].Public()))
+	verifier := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier(fed.Document.OriginLine("b"), fed.Cosign["b"].Public()))
 	line := referenceCosignLine(verifier, fed.Cosign["b"], slices.Concat(body, []byte("\nmore\n")), nowSeconds)
 
 	_, err := certificate.CheckCosignature(body, slices.Concat([]byte("more\n\n"), line), fed.Document, "b")

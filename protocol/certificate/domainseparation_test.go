@@ -43,18 +43,18 @@ func TestDomainSeparation_CosignKeyMessages(t *testing.T) {
 	}
 
 	refusal := &certificate.SignedRefusal{
-		Region:   "b",
-		Origin:   "leaf/a",
-		Document: 1,
-		Size:     1,
-		Code:     certificate.RefusedTime,
+		Region:     "b",
+		OriginLine: "leaf/a",
+		Document:   1,
+		Size:       1,
+		Code:       certificate.RefusedTime,
 	}
 	signed := must[[]byte](t)(refusal.Sign(key))
 	if digest := blake3.Sum256(append([]byte("bizra-refusal-v1:"), signed[1+ed25519.SignatureSize:]...)); !bytes.Equal(key.message, digest[:]) {
 		t.Errorf("for a refusal, the key signs %x", key.message)
 	}
 
-	body := (&checkpoint.Checkpoint{Origin: "leaf/a", Size: 1, Document: 1}).Body()
+	body := (&checkpoint.Checkpoint{OriginLine: "leaf/a", Size: 1, Document: 1}).Body()
 	must[[]byte](t)(certificate.Cosign(body, "b", key, 1))
 	shortest := &federation.Document{Name: "x", Version: 1}
 	for prefix, text := range map[string][]byte{

@@ -25,7 +25,7 @@ const nowSeconds = testregion.CosignSeconds
 // newCheckpoint returns a checkpoint of a region's ledger with size entries.
 func newCheckpoint(fed *fsmtest.Federation, region string, size int64) *checkpoint.Checkpoint {
 	return &checkpoint.Checkpoint{
-		Origin: checkpoint.Origin(fed.Document.Name, region), Size: size, Root: [32]byte{1}, State: [32]byte{2},
+		OriginLine: checkpoint.OriginLine(fed.Document.Name, region), Size: size, Root: [32]byte{1}, State: [32]byte{2},
 		TimeMillis: testregion.GenesisMillis, Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
 	}
 }
@@ -60,10 +60,10 @@ func withNextVersion(doc *federation.Document) *federation.Document {
 // bundleFixture is a region with two sessions, and a bundle with the last entry and the state of one of them.
 type bundleFixture struct {
 	*testregion.Region
-	seal   *entry.Seal
-	index  int64  // of the entry in the bundle
-	head   string // of the session after that entry
-	bundle *certificate.Bundle
+	unsigned *entry.UnsignedCheckpoint
+	index    int64  // of the entry in the bundle
+	head     string // of the session after that entry
+	bundle   *certificate.Bundle
 }
 
 // marshalWith encodes a copy of the bundle after applying change, which may be nil.
@@ -83,8 +83,8 @@ func newBundleFixture(t testing.TB) *bundleFixture {
 	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	_, last := r.Session("alice", "s1")
 	r.Session("bob", "s2")
-	seal := r.Seal()
-	return &bundleFixture{r, seal, last.Index, last.Head, r.Bundle(seal, last.Index, "s1")}
+	unsigned := r.Seal()
+	return &bundleFixture{r, unsigned, last.Index, last.Head, r.Bundle(unsigned, last.Index, "s1")}
 }
 
 // The forged trees are in test/testdata/vectors/bundles.json, which all three verifiers read.

@@ -45,7 +45,7 @@ var ErrRefusal = errors.New("invalid refusal")
 type SignedRefusal struct {
 	_          struct{} `cbor:",toarray"`
 	Region     string   // the refusing region
-	Origin     string   // origin line of the checkpoint
+	OriginLine string   // origin line of the checkpoint
 	Document   int64    // version of the federation document that lists the cosign key
 	Size       int64    // checkpoint size
 	BodyDigest [32]byte // digest of the checkpoint body; see [BodyDigest]
@@ -60,13 +60,13 @@ func BodyDigest(body []byte) [32]byte { return sha256.Sum256(body) }
 // an error that wraps [ErrRefusal] if a field is malformed, or if a region refuses its own checkpoint.
 func (r *SignedRefusal) validate() error {
 	// The origin line names the checkpoint's ledger, as <federation>/<region>.
-	name, _, _ := strings.Cut(r.Origin, "/")
-	origin := checkpoint.RegionOf(r.Origin)
+	name, _, _ := strings.Cut(r.OriginLine, "/")
+	origin := checkpoint.RegionOf(r.OriginLine)
 	detailOK := len(r.Detail) <= DetailBytesMax && utf8.ValidString(r.Detail) &&
 		!strings.ContainsFunc(r.Detail, unicode.IsControl)
 	switch {
 	case !federation.IsName(r.Region) || !federation.IsName(name) || !federation.IsName(origin):
-		return fmt.Errorf("%w: region %.70q of origin line %.140q", ErrRefusal, r.Region, r.Origin)
+		return fmt.Errorf("%w: region %.70q of origin line %.140q", ErrRefusal, r.Region, r.OriginLine)
 	case r.Region == origin:
 		return fmt.Errorf("%w: region %q refuses its own checkpoint", ErrRefusal, r.Region)
 	case r.Document < 1 || r.Size < 1:
@@ -126,8 +126,8 @@ func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) 
 	if err != nil {
 		return nil, err
 	}
-	if name, _, _ := strings.Cut(r.Origin, "/"); name != doc.Name || r.Document != doc.Version {
-		return nil, fmt.Errorf("refusal of %q: %w: version %d of %q", r.Origin, ErrOtherDocument, r.Document, name)
+	if name, _, _ := strings.Cut(r.OriginLine, "/"); name != doc.Name || r.Document != doc.Version {
+		return nil, fmt.Errorf("refusal of %q: %w: version %d of %q", r.OriginLine, ErrOtherDocument, r.Document, name)
 	}
 
 	region, known := doc.Region(r.Region)

@@ -13,7 +13,7 @@ import (
 func newRefusal(fed *fsmtest.Federation) *certificate.SignedRefusal {
 	c := newCheckpoint(fed, "a", 7)
 	return &certificate.SignedRefusal{
-		Region: "b", Origin: c.Origin, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
+		Region: "b", OriginLine: c.OriginLine, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "entry 3: recorded accepted, replayed STATE_MISMATCH",
 	}
 }
@@ -66,7 +66,7 @@ func TestSignedRefusal_ValidatesFields(t *testing.T) {
 		change func(*certificate.SignedRefusal)
 		ok     bool
 	}{
-		{"of a later generation", func(r *certificate.SignedRefusal) { r.Origin = "test/a/2" }, true},
+		{"of a later generation", func(r *certificate.SignedRefusal) { r.OriginLine = "test/a/2" }, true},
 		{
 			"a longest detail",
 			func(r *certificate.SignedRefusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax) }, true,
@@ -79,13 +79,13 @@ func TestSignedRefusal_ValidatesFields(t *testing.T) {
 		{"a detail that is not text", func(r *certificate.SignedRefusal) { r.Detail = "\xff" }, false},
 		{"no detail", func(r *certificate.SignedRefusal) { r.Detail = "" }, true},
 		{"longest names", func(r *certificate.SignedRefusal) {
-			r.Region, r.Origin, r.Detail = long, long+"/"+long[1:], strings.Repeat("x", certificate.DetailBytesMax)
+			r.Region, r.OriginLine, r.Detail = long, long+"/"+long[1:], strings.Repeat("x", certificate.DetailBytesMax)
 			r.Code = strings.Repeat("c", 32)
 		}, true},
 		{"a code too long", func(r *certificate.SignedRefusal) { r.Code = strings.Repeat("c", 33) }, false},
 		{"no code", func(r *certificate.SignedRefusal) { r.Code = "" }, false},
 		{"its own", func(r *certificate.SignedRefusal) { r.Region = "a" }, false},
-		{"no origin", func(r *certificate.SignedRefusal) { r.Origin = "a" }, false},
+		{"no origin", func(r *certificate.SignedRefusal) { r.OriginLine = "a" }, false},
 		{"no entries", func(r *certificate.SignedRefusal) { r.Size = 0 }, false},
 		{"no document", func(r *certificate.SignedRefusal) { r.Document = 0 }, false},
 	} {

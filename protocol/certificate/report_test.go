@@ -33,7 +33,7 @@ func TestVerifyBundle(t *testing.T) {
 	if !v.Valid() || stepSummary(v) != "form holds, document holds, certificate holds, inclusion holds, entry holds, signature holds, state holds" {
 		t.Fatalf("VerifyBundle has the steps %s and error %v, want all seven to hold", stepSummary(v), v.Err())
 	}
-	if v.Checkpoint.Size != fx.seal.Size || len(v.Cosigners) != 2 || v.Entry.Index != fx.index || v.Session.Tips[0].Hash.String() != fx.head {
+	if v.Checkpoint.Size != fx.unsigned.Size || len(v.Cosigners) != 2 || v.Entry.Index != fx.index || v.Session.Tips[0].Hash.String() != fx.head {
 		t.Errorf("verdict %+v", v)
 	}
 
@@ -57,7 +57,7 @@ func TestVerifyBundle_AcceptsWhitespaceAndMissingParts(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	genesis := must[certificate.Included](t)(fx.View().IncludedEntry(0, fx.seal.Size))
+	genesis := must[certificate.Included](t)(fx.View().IncludedEntry(0, fx.unsigned.Size))
 	for name, tt := range map[string]struct {
 		text []byte
 		want string // result of the last step
@@ -81,13 +81,13 @@ func TestVerifyBundle_ReportsDenialAndEndedSession(t *testing.T) {
 	a, active := r.Session("alice", "s1")
 	r.Submit(a.Sign("session.transition", fsmtest.Transition("s1", "committed"), active.Head))
 	r.Accept(a.Sign("session.transition", fsmtest.Transition("s1", "terminated"), active.Head))
-	seal := r.Seal()
-	v := certificate.VerifyBundle(must[[]byte](t)(r.Bundle(seal, active.Index+1, "").Marshal()), r.Document())
+	unsigned := r.Seal()
+	v := certificate.VerifyBundle(must[[]byte](t)(r.Bundle(unsigned, active.Index+1, "").Marshal()), r.Document())
 	if !v.Valid() || !strings.Contains(v.Steps[4].Result, "denied, REJECT_INVARIANT_FAILED (step-not-allowed)") {
 		t.Errorf("the bundle of a refused step has %+v, want it valid and naming step-not-allowed", v.Steps)
 	}
 
-	v = certificate.VerifyBundle(must[[]byte](t)(r.Bundle(seal, 0, "s1").Marshal()), r.Document())
+	v = certificate.VerifyBundle(must[[]byte](t)(r.Bundle(unsigned, 0, "s1").Marshal()), r.Document())
 	if !v.Valid() || !strings.Contains(v.Steps[6].Result, "session s1 had ended") {
 		t.Errorf("the bundle of an ended session has %+v, want it valid and saying that s1 had ended", v.Steps)
 	}
@@ -98,11 +98,11 @@ func TestVerifyBundle_FailsForgeryAtMatchingStep(t *testing.T) {
 	fx := newBundleFixture(t)
 	other := testregion.New(t, fx.Fed, "b")
 	other.Session("alice", "s1")
-	otherSeal := other.Seal()
+	otherCheckpoint := other.Seal()
 
 	// The origin certifies forged entries and states.
-	forged := func(data []byte, change func(*entry.Seal)) *certificate.Bundle {
-		s := *fx.seal
+	forged := func(data []byte, change func(*entry.UnsignedCheckpoint)) *certificate.Bundle {
+		s := *fx.unsigned
 		s.Size, s.Root = 1, merkle.LeafHash(data)
 		if change != nil {
 			change(&s)
@@ -136,7 +136,7 @@ func TestVerifyBundle_FailsForgeryAtMatchingStep(t *testing.T) {
 			b.Certificate = bytes.Replace(b.Certificate, []byte("test/a\n"), []byte("best/a\n"), 1)
 		}), "document"},
 		"a checkpoint, no quorum": {
-			fx.marshalWith(t, func(b *certificate.Bundle) { b.Certificate = signCheckpoint(t, fx.Fed, fx.seal.Checkpoint()) }),
+			fx.marshalWith(t, func(b *certificate.Bundle) { b.Certificate = signCheckpoint(t, fx.Fed, fx.unsigned.Checkpoint()) }),
 			"certificate",
 		},
 		"an attachment of another proof": {
@@ -157,7 +157,7 @@ func TestVerifyBundle_FailsForgeryAtMatchingStep(t *testing.T) {
 			fx.marshalWith(t, func(b *certificate.Bundle) { b.Entry.Path = append(b.Entry.Path, merkle.Hash{}) }), "inclusion",
 		},
 		"another region's certified": {
-			fx.marshalWith(t, func(b *certificate.Bundle) { b.Certificate = other.Certify(otherSeal) }), "inclusion",
+			fx.marshalWith(t, func(b *certificate.Bundle) { b.Certificate = other.Certify(otherCheckpoint) }), "inclusion",
 		},
 		"an outcome changed": {
 			bytes.Replace(fx.marshalWith(t, nil), []byte(`"code":0`), []byte(`"code":6`), 1), "inclusion",
@@ -168,7 +168,7 @@ func TestVerifyBundle_FailsForgeryAtMatchingStep(t *testing.T) {
 			must[[]byte](t)(forged(edited(func(e *entry.Entry) { e.Region = "b" }), nil).Marshal()), "entry",
 		},
 		"certified before it was": {
-			must[[]byte](t)(forged(edited(func(*entry.Entry) {}), func(s *entry.Seal) { s.TimeMillis-- }).Marshal()),
+			must[[]byte](t)(forged(edited(func(*entry.Entry) {}), func(s *entry.UnsignedCheckpoint) { s.TimeMillis-- }).Marshal()),
 			"entry",
 		},
 		"certified, nobody signed it": {must[[]byte](t)(forged(unsigned, nil).Marshal()), "signature"},
@@ -182,7 +182,7 @@ func TestVerifyBundle_FailsForgeryAtMatchingStep(t *testing.T) {
 			b.State = must[*entry.SessionProof](t)(other.Machine.ProveSealed("s1"))
 		}), "state"},
 		"the session's entry before": {fx.marshalWith(t, func(b *certificate.Bundle) {
-			b.Entry = must[certificate.Included](t)(fx.View().IncludedEntry(fx.index-1, fx.seal.Size))
+			b.Entry = must[certificate.Included](t)(fx.View().IncludedEntry(fx.index-1, fx.unsigned.Size))
 		}), "state"},
 	} {
 		v := certificate.VerifyBundle(tt.text, fx.Document())
@@ -328,10 +328,10 @@ func TestVerifyBundle_RejectsUnsignedHeadOrAttachment(t *testing.T) {
 	fx := newBundleFixture(t)
 	otherHead := bytes.Replace(fx.bundle.Entry.Data, []byte(fx.head), bytes.Repeat([]byte("1"), 64), 1)
 	tree := fsmtest.Sparse{fx.index: otherHead}
-	point := fx.seal.Checkpoint()
+	point := fx.unsigned.Checkpoint()
 	point.Root = tree.Root(point.Size)
 
-	genesis := fx.Bundle(fx.seal, 0, "")
+	genesis := fx.Bundle(fx.unsigned, 0, "")
 	genesis.Attachments = []attachment.Attachment{{Text: "unsigned"}}
 	modified := *fx.bundle
 	modified.Attachments = genesis.Attachments

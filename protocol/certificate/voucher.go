@@ -120,7 +120,7 @@ func (r votingRegion) hasEnoughVouchers(
 	// The ledger's own region, the origin, may have been recovered since this checkpoint, and have dropped the entries
 	// after the prefix that it keeps. Only the origin knows, so its own voucher is required for those.
 	origin, _ := doc.Region(point.Region())
-	mayBeAbandoned := point.Origin != doc.Origin(origin.Name) && point.Size > origin.Keeps.Entries
+	mayBeAbandoned := point.OriginLine != doc.OriginLine(origin.Name) && point.Size > origin.Keeps.Entries
 	if mayBeAbandoned && vouched[origin.Name] != ActiveKeys {
 		return false
 	}

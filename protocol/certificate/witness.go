@@ -24,7 +24,7 @@ func CheckWitness(certificate, line []byte, witness note.Verifier, doc *federati
 	}
 
 	for i := range doc.Regions {
-		if witness.Name() == doc.Origin(doc.Regions[i].Name) {
+		if witness.Name() == doc.OriginLine(doc.Regions[i].Name) {
 			return fmt.Errorf("%w: %q is the name of a region", ErrWitness, witness.Name())
 		}
 	}
@@ -57,7 +57,7 @@ func stripWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation
 
 	_, signed, err := torchwood.VerifyCheckpoint(served, policy)
 	if err != nil {
-		return nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, point.Origin, point.Size, err)
+		return nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, point.OriginLine, point.Size, err)
 	}
 	if signed.Text != string(point.Body()) {
 		return nil, fmt.Errorf("%w: its text contains more than the checkpoint's body", ErrCertificate)

@@ -27,7 +27,7 @@ var ErrBody = errors.New("malformed checkpoint")
 
 // Checkpoint is a region's statement about its ledger at a given size.
 type Checkpoint struct {
-	Origin         string   // the origin line: <federation>/<region>
+	OriginLine     string   // <federation>/<region>
 	Size           int64    // number of entries, from 1 to merkle.SizeMax
 	Root           [32]byte // RFC 6962 root hash of the entries
 	State          [32]byte // state commitment after the last entry
@@ -36,11 +36,11 @@ type Checkpoint struct {
 	DocumentDigest [32]byte
 }
 
-// Origin returns the origin line of a region's ledger, <federation>/<region>. This is also the name of the key that
+// OriginLine returns the origin line of a region's ledger, <federation>/<region>. This is also the name of the key that
 // signs the ledger.
 //
-// Starting with the region's second generation, the origin line has a third part; see [federation.Document.Origin].
-func Origin(federation, region string) string { return federation + "/" + region }
+// Starting with the region's second generation, the origin line has a third part; see [federation.Document.OriginLine].
+func OriginLine(federation, region string) string { return federation + "/" + region }
 
 // RegionOf returns the region in an origin line, which names a ledger as <federation>/<region> or
 // <federation>/<region>/<generation>.
@@ -52,12 +52,12 @@ func RegionOf(origin string) string {
 
 // Region returns the region in the origin line.
 func (c *Checkpoint) Region() string {
-	return RegionOf(c.Origin)
+	return RegionOf(c.OriginLine)
 }
 
 // Federation returns the federation in the origin line.
 func (c *Checkpoint) Federation() string {
-	name, _, _ := strings.Cut(c.Origin, "/")
+	name, _, _ := strings.Cut(c.OriginLine, "/")
 	return name
 }
 
@@ -66,7 +66,7 @@ func (c *Checkpoint) Federation() string {
 // digest.
 func (c *Checkpoint) Body() []byte {
 	b64 := base64.StdEncoding
-	b := append(make([]byte, 0, BodyBytesMax), c.Origin...)
+	b := append(make([]byte, 0, BodyBytesMax), c.OriginLine...)
 	b = strconv.AppendInt(append(b, '\n'), c.Size, 10)
 	b = b64.AppendEncode(append(b, '\n'), c.Root[:])
 	b = b64.AppendEncode(append(b, "\nstate "...), c.State[:])
@@ -90,9 +90,9 @@ func ParseBody(body []byte) (*Checkpoint, error) {
 
 	p := bodyParser{}
 	c := &Checkpoint{
-		Origin: p.parseOrigin(lines[0]),
-		Size:   p.parseNumber("size", lines[1], 1, merkle.SizeMax),
-		Root:   p.parseHash("root", lines[2]),
+		OriginLine: p.parseOriginLine(lines[0]),
+		Size:       p.parseNumber("size", lines[1], 1, merkle.SizeMax),
+		Root:       p.parseHash("root", lines[2]),
 	}
 
 	c.State = p.parseHash("state", p.cutPrefix("state ", lines[3]))
@@ -121,10 +121,10 @@ func (p *bodyParser) failf(format string, args ...any) {
 	}
 }
 
-// parseOrigin validates a checkpoint's first line, which names its ledger, and returns it unchanged. The line is
+// parseOriginLine validates a checkpoint's first line, which names its ledger, and returns it unchanged. The line is
 // <federation>/<region>, followed by /<generation> if the region joined later or was recovered. A generation is a
 // version of the federation document, from 2.
-func (p *bodyParser) parseOrigin(line string) string {
+func (p *bodyParser) parseOriginLine(line string) string {
 	name, rest, _ := strings.Cut(line, "/")
 	region, generation, hasGeneration := strings.Cut(rest, "/")
 	if !federation.IsName(name) || !federation.IsName(region) {

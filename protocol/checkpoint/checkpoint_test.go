@@ -20,7 +20,7 @@ func TestBody_Format(t *testing.T) {
 	if got := string(c.Body()); got != want {
 		t.Fatalf("body %q, want %q", got, want)
 	}
-	if c.Region() != "a" || c.Federation() != "test" || checkpoint.Origin("test", "a") != c.Origin {
+	if c.Region() != "a" || c.Federation() != "test" || checkpoint.OriginLine("test", "a") != c.OriginLine {
 		t.Errorf("region %q of federation %q", c.Region(), c.Federation())
 	}
 }
@@ -30,7 +30,7 @@ func TestBody_RoundTrip(t *testing.T) {
 		name := rapid.StringMatching(`[a-z0-9.-]{1,63}`)
 		hash := func() [32]byte { return [32]byte(rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "hash")) }
 		c := checkpoint.Checkpoint{
-			Origin:         name.Draw(t, "federation") + "/" + name.Draw(t, "region"),
+			OriginLine:     name.Draw(t, "federation") + "/" + name.Draw(t, "region"),
 			Size:           rapid.Int64Range(1, merkle.SizeMax).Draw(t, "size"),
 			Root:           hash(),
 			State:          hash(),
@@ -55,23 +55,23 @@ func TestParseBody_EnforcesLimits(t *testing.T) {
 	}{
 		{"as it is", func(*checkpoint.Checkpoint) {}, true},
 		{"longest of everything", func(c *checkpoint.Checkpoint) {
-			c.Origin = long + "/" + long
+			c.OriginLine = long + "/" + long
 			c.Size = merkle.SizeMax
 			c.TimeMillis = 1 << 53
 			c.Document = 1 << 53
 		}, true},
-		{"a name that is one byte too long", func(c *checkpoint.Checkpoint) { c.Origin = long + "n/a" }, false},
+		{"a name that is one byte too long", func(c *checkpoint.Checkpoint) { c.OriginLine = long + "n/a" }, false},
 		{
-			"a region's name that is one byte too long", func(c *checkpoint.Checkpoint) { c.Origin = "test/n" + long },
+			"a region's name that is one byte too long", func(c *checkpoint.Checkpoint) { c.OriginLine = "test/n" + long },
 			false,
 		},
-		{"no region", func(c *checkpoint.Checkpoint) { c.Origin = "test" }, false},
-		{"two slashes", func(c *checkpoint.Checkpoint) { c.Origin = "test/a/b" }, false},
-		{"a generation", func(c *checkpoint.Checkpoint) { c.Origin = "test/a/2" }, true},
-		{"the first generation", func(c *checkpoint.Checkpoint) { c.Origin = "test/a/1" }, false},
-		{"a generation in another form", func(c *checkpoint.Checkpoint) { c.Origin = "test/a/02" }, false},
-		{"a generation and more", func(c *checkpoint.Checkpoint) { c.Origin = "test/a/2/3" }, false},
-		{"a name with a space", func(c *checkpoint.Checkpoint) { c.Origin = "te st/a" }, false},
+		{"no region", func(c *checkpoint.Checkpoint) { c.OriginLine = "test" }, false},
+		{"two slashes", func(c *checkpoint.Checkpoint) { c.OriginLine = "test/a/b" }, false},
+		{"a generation", func(c *checkpoint.Checkpoint) { c.OriginLine = "test/a/2" }, true},
+		{"the first generation", func(c *checkpoint.Checkpoint) { c.OriginLine = "test/a/1" }, false},
+		{"a generation in another form", func(c *checkpoint.Checkpoint) { c.OriginLine = "test/a/02" }, false},
+		{"a generation and more", func(c *checkpoint.Checkpoint) { c.OriginLine = "test/a/2/3" }, false},
+		{"a name with a space", func(c *checkpoint.Checkpoint) { c.OriginLine = "te st/a" }, false},
 		{"no entries", func(c *checkpoint.Checkpoint) { c.Size = 0 }, false},
 		{"one entry", func(c *checkpoint.Checkpoint) { c.Size = 1 }, true},
 		{"one entry too many", func(c *checkpoint.Checkpoint) { c.Size = merkle.SizeMax + 1 }, false},

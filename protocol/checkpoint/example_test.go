@@ -13,7 +13,7 @@ import (
 // A region signs a checkpoint, and anybody with its public log key verifies it.
 func ExampleOpen() {
 	logKey := pci.NewKeyFromSeed([32]byte{1}) // a verifier takes the public key from the federation document
-	signed, err := checkpoint.Sign(&checkpoint.Checkpoint{Origin: "acme/eu", Size: 42, Document: 1}, logKey)
+	signed, err := checkpoint.Sign(&checkpoint.Checkpoint{OriginLine: "acme/eu", Size: 42, Document: 1}, logKey)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func ExampleOpen() {
 func ExampleContradiction() {
 	logKey := pci.NewKeyFromSeed([32]byte{1})
 	sign := func(root [32]byte) []byte {
-		signed, err := checkpoint.Sign(&checkpoint.Checkpoint{Origin: "acme/eu", Size: 42, Root: root, Document: 1}, logKey)
+		signed, err := checkpoint.Sign(&checkpoint.Checkpoint{OriginLine: "acme/eu", Size: 42, Root: root, Document: 1}, logKey)
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -16,7 +16,7 @@ import (
 func TestGoldenNotes(t *testing.T) {
 	key := fsmtest.Key("golden")
 	c := &checkpoint.Checkpoint{
-		Origin:         "f/a",
+		OriginLine:     "f/a",
 		Size:           7,
 		Root:           [32]byte{1},
 		State:          [32]byte{2},

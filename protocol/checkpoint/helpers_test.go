@@ -9,7 +9,7 @@ import (
 
 func newCheckpoint() *checkpoint.Checkpoint {
 	return &checkpoint.Checkpoint{
-		Origin: "test/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: 1_772_452_800_000,
+		OriginLine: "test/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: 1_772_452_800_000,
 		Document: 3, DocumentDigest: [32]byte{4},
 	}
 }

@@ -50,14 +50,14 @@ func Sign(c *Checkpoint, log pci.Signer) ([]byte, error) {
 		return nil, fmt.Errorf("sign a checkpoint: %w", err)
 	}
 
-	v, err := Verifier(c.Origin, log.Public())
+	v, err := Verifier(c.OriginLine, log.Public())
 	if err != nil {
 		return nil, fmt.Errorf("sign a checkpoint: %w", err)
 	}
 
 	signed, err := note.Sign(&note.Note{Text: string(body)}, noteSigner{v, log})
 	if err != nil {
-		return nil, fmt.Errorf("sign a checkpoint of %q: %w", c.Origin, err)
+		return nil, fmt.Errorf("sign a checkpoint of %q: %w", c.OriginLine, err)
 	}
 	return signed, nil
 }
@@ -125,8 +125,8 @@ func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 	}
 
 	// A region could sign a checkpoint of another ledger with its own key.
-	if c.Origin != origin {
-		return nil, fmt.Errorf("%w %q: the body belongs to %q", ErrNote, origin, c.Origin)
+	if c.OriginLine != origin {
+		return nil, fmt.Errorf("%w %q: the body belongs to %q", ErrNote, origin, c.OriginLine)
 	}
 	return c, nil
 }

@@ -47,7 +47,7 @@ func TestOpen_RoundTrip(t *testing.T) {
 func TestOpen_EnforcesSizeLimit(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	c := newCheckpoint()
-	c.Origin = long + "/" + long
+	c.OriginLine = long + "/" + long
 	c.Size = merkle.SizeMax
 	c.TimeMillis = 1 << 53
 	c.Document = 1 << 53
@@ -56,10 +56,10 @@ func TestOpen_EnforcesSizeLimit(t *testing.T) {
 	if err != nil || len(signed) > checkpoint.NoteBytesMax {
 		t.Fatalf("the longest note has %d bytes: %v", len(signed), err)
 	}
-	if _, err := checkpoint.Open(signed, c.Origin, key.Public()); err != nil {
+	if _, err := checkpoint.Open(signed, c.OriginLine, key.Public()); err != nil {
 		t.Error(err)
 	}
-	if _, err := checkpoint.Open(append(signed, make([]byte, checkpoint.NoteBytesMax)...), c.Origin, key.Public()); !errors.Is(err, checkpoint.ErrNote) {
+	if _, err := checkpoint.Open(append(signed, make([]byte, checkpoint.NoteBytesMax)...), c.OriginLine, key.Public()); !errors.Is(err, checkpoint.ErrNote) {
 		t.Errorf("beyond the limit: error %v", err)
 	}
 }
@@ -72,7 +72,7 @@ func TestOpen_RejectsInvalidNotes(t *testing.T) {
 	}
 
 	foreign := *newCheckpoint()
-	foreign.Origin = "test/b"
+	foreign.OriginLine = "test/b"
 	ofB, err := checkpoint.Sign(&foreign, key)
 	if err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func TestOpen_RejectsBodyOfOtherOrigin(t *testing.T) {
 
 	for origin, want := range map[string]error{"test/a": nil, "test/b": checkpoint.ErrNote} {
 		c := newCheckpoint()
-		c.Origin = origin
+		c.OriginLine = origin
 		text, err := note.Sign(&note.Note{Text: string(c.Body())}, blindSigner{verifier})
 		if err != nil {
 			t.Fatal(err)

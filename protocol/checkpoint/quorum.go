@@ -26,7 +26,7 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	body := c.Body()
 	rest, ok := strings.CutPrefix(string(certificate), string(body)+"\n")
 	if !ok {
-		return nil, fmt.Errorf("note text is not the body of a checkpoint of %q", c.Origin)
+		return nil, fmt.Errorf("note text is not the body of a checkpoint of %q", c.OriginLine)
 	}
 
 	signatures := strings.Count(rest, "\n")
@@ -41,14 +41,14 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 		region, known := doc.Region(RegionOf(name))
 		isFirst := len(signers) == 0
 		switch {
-		case !known || name != doc.Origin(region.Name):
+		case !known || name != doc.OriginLine(region.Name):
 			return nil, fmt.Errorf("signature from %.140q, which is not a region in the federation document", name)
 		// Requiring this order gives a certificate a single encoding, and keeps a region from counting twice.
-		case isFirst != (name == c.Origin), len(signers) > 1 && region.Name <= signers[len(signers)-1]:
+		case isFirst != (name == c.OriginLine), len(signers) > 1 && region.Name <= signers[len(signers)-1]:
 			return nil, fmt.Errorf("the signature from %q must come first, followed by the others sorted by name",
-				c.Origin)
+				c.OriginLine)
 		case !verifyLine(line, name, region, isFirst, body):
-			return nil, fmt.Errorf("invalid signature from %q for %q at size %d", name, c.Origin, c.Size)
+			return nil, fmt.Errorf("invalid signature from %q for %q at size %d", name, c.OriginLine, c.Size)
 		}
 
 		signers = append(signers, region.Name)

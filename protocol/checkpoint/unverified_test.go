@@ -9,7 +9,7 @@ import (
 )
 
 func TestParseVerified(t *testing.T) {
-	want := checkpoint.Checkpoint{Origin: "acme/federation", Size: 7, TimeMillis: 1, Document: 12}
+	want := checkpoint.Checkpoint{OriginLine: "acme/federation", Size: 7, TimeMillis: 1, Document: 12}
 	signed, err := checkpoint.Sign(&want, fsmtest.Key("log"))
 	if err != nil {
 		t.Fatal(err)

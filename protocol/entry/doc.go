@@ -1,6 +1,6 @@
 // Package entry defines the entries of a region's ledger, and reads the parts of them that a verifier needs: the
 // [Adoption] of a federation document, a region's [RegionRules], the anchors of a child federation, and a
-// [SessionProof] under a [Seal].
+// [SessionProof] under a [UnsignedCheckpoint].
 //
 // An entry has exactly one encoding, and [Parse] rejects all others. The state machine uses this package to read
 // payload.data, so voters and offline verifiers agree on which proofs are well formed.

@@ -47,13 +47,13 @@ type SessionRecord struct {
 // the session's record, and the activity map proves that no later entry changed it. The entry itself is not part of the
 // proof; see [SessionProof.Verify].
 type SessionProof struct {
-	Seal   Seal
-	Index  int64 // index of the last entry to change the session
-	Record []byte
-	Chunk  [ChunkBytes]byte // activity map chunk that contains the entry's bit
-	Path   []merkle.Hash    // RFC 6962 audit path of the chunk
-	Root   merkle.Hash      // root of the activity map
-	Rest   [32]byte         // root of the prefix tree over the rest of the state
+	Checkpoint UnsignedCheckpoint
+	Index      int64 // index of the last entry to change the session
+	Record     []byte
+	Chunk      [ChunkBytes]byte // activity map chunk that contains the entry's bit
+	Path       []merkle.Hash    // RFC 6962 audit path of the chunk
+	Root       merkle.Hash      // root of the activity map
+	Rest       [32]byte         // root of the prefix tree over the rest of the state
 }
 
 // Verify checks the proof of a session's current state against the state commitment of a ledger with size entries, and

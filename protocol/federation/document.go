@@ -196,10 +196,10 @@ func (d *Document) RegionNames() (names []string) {
 	return names
 }
 
-// Origin returns the origin line, which identifies a region's ledger in signed messages: <federation>/<region>, or
+// OriginLine returns the origin line, which identifies a region's ledger in signed messages: <federation>/<region>, or
 // <federation>/<region>/<generation> if the region joined later or was recovered. The generation is the version of the
 // federation document in which that happened.
-func (d *Document) Origin(region string) string {
+func (d *Document) OriginLine(region string) string {
 	origin := d.Name + "/" + region
 	if r, ok := d.Region(region); ok && r.Generation > 0 {
 		origin += "/" + strconv.FormatInt(r.Generation, 10)

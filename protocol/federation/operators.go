@@ -59,7 +59,7 @@ func (d *Document) CosignText(region, action string, data pci.Value, atMillis in
 	}
 
 	return fmt.Appendf(nil, "bizra-operators/v1\n%s\nat %d\n%s %x\n",
-		d.Origin(region), atMillis, action, blake3.Sum256(append(signedData, '}')))
+		d.OriginLine(region), atMillis, action, blake3.Sum256(append(signedData, '}')))
 }
 
 // ReadCosigners reads the "cosigners" field of a proof's data: the signatures of operators other than the sender. It

@@ -74,7 +74,7 @@ func ParseReadmission(data []byte) (*Readmission, error) {
 func (d *Document) readmissionText(r *Readmission) []byte {
 	unsigned := pci.AppendObject(nil, r.unsignedFields)
 	return fmt.Appendf(nil, "bizra-readmission/v1\n%s\nat %d\n%x\n",
-		d.Origin(r.Region), r.Signed.AtMillis, blake3.Sum256(unsigned))
+		d.OriginLine(r.Region), r.Signed.AtMillis, blake3.Sum256(unsigned))
 }
 
 // SignReadmission replaces the signatures on a recovered region's request to rejoin its federation. keys must be
@@ -162,7 +162,7 @@ func (d *Document) verifyReadmission(region *Region, request *Readmission) error
 	text := d.readmissionText(request)
 	for _, s := range request.Signed.Signatures {
 		if !ed25519.Verify(s.Operator[:], text, s.Signature[:]) {
-			return fmt.Errorf("key %.16s… has not signed the request for %s", s.Operator, d.Origin(region.Name))
+			return fmt.Errorf("key %.16s… has not signed the request for %s", s.Operator, d.OriginLine(region.Name))
 		}
 	}
 	return nil

@@ -14,7 +14,7 @@ func Ledger(d *federation.Document, region string) string {
 	if !ok {
 		return ""
 	}
-	return d.Origin(region) + " " + r.LogKey.String()
+	return d.OriginLine(region) + " " + r.LogKey.String()
 }
 
 // basePayload returns the fields that the payload.data of every access.* action has.

@@ -192,8 +192,8 @@ func EffectFields(e *effect.Effect, m *pci.Fields) {
 	m.Text("does", (*string)(&e.Does), tokenBytesMax)
 	labelsField(&e.Labels, m)
 	m.Bool("lost", &e.Lost)
-	if e.Origin != "" || m.Has("origin") {
-		m.Text("origin", (*string)(&e.Origin), tokenBytesMax)
+	if e.TargetOrigin != "" || m.Has("origin") {
+		m.Text("origin", (*string)(&e.TargetOrigin), tokenBytesMax)
 	}
 	m.Text("what", (*string)(&e.What), tokenBytesMax)
 	m.Text("where", (*string)(&e.Where), tokenBytesMax)

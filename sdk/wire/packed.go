@@ -145,7 +145,7 @@ func (c *receiptCodec) codeEffects(list *[]effect.Effect) {
 	for i := range *list {
 		one := &(*list)[i]
 		c.codeStrings((*string)(&one.Does), (*string)(&one.What), (*string)(&one.Where))
-		c.codeStrings((*string)(&one.Labels), (*string)(&one.Origin))
+		c.codeStrings((*string)(&one.Labels), (*string)(&one.TargetOrigin))
 		c.codeBool(&one.Whole)
 		c.codeBool(&one.Lost)
 	}

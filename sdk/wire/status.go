@@ -284,10 +284,10 @@ type VoterStatus struct {
 
 // LedgerStatus describes the node's copy of the region's ledger.
 type LedgerStatus struct {
-	Size    int64        `json:"size"`
-	Root    string       `json:"root"`
-	LogTime outcome.Time `json:"log_time,omitempty"` // log time of the last entry, RFC 3339
-	Seal    *SealStatus  `json:"seal,omitempty"`     // latest checkpoint
+	Size       int64             `json:"size"`
+	Root       string            `json:"root"`
+	LogTime    outcome.Time      `json:"log_time,omitempty"` // log time of the last entry, RFC 3339
+	Checkpoint *CheckpointStatus `json:"seal,omitempty"`     // latest checkpoint
 
 	First   int64 `json:"first,omitempty"`   // index of the first entry that this node has not pruned
 	Horizon int64 `json:"horizon,omitempty"` // index of the first entry that execution may still read
@@ -301,8 +301,8 @@ type LedgerStatus struct {
 	AheadUntil  outcome.Time `json:"ahead_until,omitempty"` // when the clock will have caught up
 }
 
-// SealStatus describes a checkpoint.
-type SealStatus struct {
+// CheckpointStatus describes a checkpoint.
+type CheckpointStatus struct {
 	Number int64        `json:"number"`
 	Size   int64        `json:"size"`
 	Root   string       `json:"root"`
@@ -339,13 +339,13 @@ const RefusalNotExtending = "not-extending"
 
 // RegionStatus describes a voter's mirror of another region's ledger, and the votes between the two regions.
 type RegionStatus struct {
-	Region     string      `json:"region"`
-	Following  bool        `json:"following"`
-	Size       int64       `json:"size"`        // number of entries replayed
-	LagEntries int64       `json:"lag_entries"` // lag in entries as of the region's last message
-	LagMillis  int64       `json:"lag_ms"`      // lag in milliseconds of log time
-	AgeMillis  int64       `json:"age_ms"`      // upper bound on the time since it was up to date or started
-	Seal       *SealStatus `json:"seal,omitempty"`
+	Region     string            `json:"region"`
+	Following  bool              `json:"following"`
+	Size       int64             `json:"size"`        // number of entries replayed
+	LagEntries int64             `json:"lag_entries"` // lag in entries as of the region's last message
+	LagMillis  int64             `json:"lag_ms"`      // lag in milliseconds of log time
+	AgeMillis  int64             `json:"age_ms"`      // upper bound on the time since it was up to date or started
+	Checkpoint *CheckpointStatus `json:"seal,omitempty"`
 	// EarlyUntil is the time (RFC 3339) until which the next entry's timestamp is too far ahead of this node's clock.
 	EarlyUntil string `json:"early_until,omitempty"`
 	// Refused is the last entry or checkpoint from one of the region's nodes that failed replay.

@@ -15,17 +15,17 @@ const PendingAnchorsMax = 8
 
 // Tree describes a region's position in a tree of federations.
 type Tree struct {
-	Origin   string        `json:"origin"`           // origin line of this region
-	Parent   *ParentStatus `json:"parent,omitempty"` // nil at the root
-	Children []Child       `json:"children"`         // sorted by name
-	Next     string        `json:"next,omitempty"`   // `after` value for the next page
+	OriginLine string        `json:"origin"`           // origin line of this region
+	Parent     *ParentStatus `json:"parent,omitempty"` // nil at the root
+	Children   []Child       `json:"children"`         // sorted by name
+	Next       string        `json:"next,omitempty"`   // `after` value for the next page
 }
 
 // ParentStatus describes how much of a region's ledger is anchored, as seen by the region's leader.
 type ParentStatus struct {
-	URLs   []string `json:"urls"`
-	Name   string   `json:"name"`             // this federation's name in the parent
-	Origin string   `json:"origin,omitempty"` // the parent's federation and region, once it has responded
+	URLs       []string `json:"urls"`
+	Name       string   `json:"name"`             // this federation's name in the parent
+	OriginLine string   `json:"origin,omitempty"` // the parent's federation and region, once it has responded
 	// Path is the ledger's name in the tree: the root's origin line, a child's name, its origin line, and so on.
 	Path     []string `json:"path,omitempty"`
 	Anchor   *Anchor  `json:"anchor,omitempty"` // latest anchor
@@ -45,11 +45,11 @@ type Child struct {
 
 // Anchor is a certificate from a child region that the parent has accepted.
 type Anchor struct {
-	Origin string       `json:"origin"` // origin line of the child's region
-	Size   int64        `json:"size"`   // number of entries that the certificate covers
-	Root   string       `json:"root"`   // their Merkle root
-	Index  int64        `json:"index"`  // index of the anchor's entry in the parent's ledger
-	Time   outcome.Time `json:"time"`   // log time of that entry
+	OriginLine string       `json:"origin"` // origin line of the child's region
+	Size       int64        `json:"size"`   // number of entries that the certificate covers
+	Root       string       `json:"root"`   // their Merkle root
+	Index      int64        `json:"index"`  // index of the anchor's entry in the parent's ledger
+	Time       outcome.Time `json:"time"`   // log time of that entry
 }
 
 // Link is a parent's response to one region of a child federation.

@@ -114,10 +114,10 @@ type reportPage struct {
 	DeniedMost int
 	Plots      map[string]*plot
 
-	Origin place
-	Dots   []place // the earliest first
-	Soon   int     // places that had the certificate within the target
-	Areas  map[string]*area
+	SourceCity place
+	Dots       []place // the earliest first
+	Soon       int     // places that had the certificate within the target
+	Areas      map[string]*area
 }
 
 // place is a city on the map.
@@ -139,11 +139,11 @@ func (d *reportPage) drawMap() {
 		return
 	}
 
-	d.Origin = projectCity(d.Example.From)
+	d.SourceCity = projectCity(d.Example.From)
 	d.Areas = map[string]*area{}
 	for _, name := range slices.Sorted(maps.Keys(d.Example.Places)) {
 		p := projectCity(name)
-		o := d.Origin
+		o := d.SourceCity
 		p.Arrival = d.Example.Places[name]
 		p.Late = p.LastMS >= gossipTargetMS || p.Reached < p.Nodes
 

@@ -47,8 +47,8 @@ type checker struct {
 
 // signing identifies the signatures on one generation of a liar's ledger.
 type signing struct {
-	origin string // the origin line
-	signer string // an honest region, or byQuorum
+	originLine string // the origin line
+	signer     string // an honest region, or byQuorum
 }
 
 // byQuorum is the signer of certificates.
@@ -109,7 +109,7 @@ func (c *checker) watch(n *world.Node, cfg *node.Config) {
 		s, err := open(data, doc)
 		if err == nil && s.Kind == attest.KindCosignature && c.run.isLiar(s.Origin) && !c.run.isLiar(s.Region) {
 			c.mu.Lock()
-			addPrefix(c.signed, signing{s.Checkpoint.Origin, s.Region}, s.Checkpoint)
+			addPrefix(c.signed, signing{s.Checkpoint.OriginLine, s.Region}, s.Checkpoint)
 			c.mu.Unlock()
 		}
 		return s, err
@@ -128,7 +128,7 @@ func (c *checker) recordCertificate(n *world.Node, note []byte, point *checkpoin
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	key := signing{point.Origin, byQuorum}
+	key := signing{point.OriginLine, byQuorum}
 	if c.signed[key][prefixOf(point)] {
 		return
 	}
@@ -199,7 +199,7 @@ func (c *checker) checkOneLedger(key signing, sorted []invariant.Prefix) {
 		name = invariant.Contradiction
 	}
 
-	what := key.signer + " signed two checkpoints of " + key.origin
+	what := key.signer + " signed two checkpoints of " + key.originLine
 	for i := 1; i < len(sorted); i++ {
 		c.requireOneLedger(name, sorted[i-1], sorted[i], what)
 	}
@@ -218,17 +218,17 @@ func (c *checker) checkReadmissions(signed map[signing][]invariant.Prefix) {
 		}
 
 		kept := invariant.Prefix{Size: region.Keeps.Entries, Root: region.Keeps.Root}
-		before := signing{w.Document(version - 1).Origin(liar), byQuorum}
-		after := w.Document(version).Origin(liar)
+		before := signing{w.Document(version - 1).OriginLine(liar), byQuorum}
+		after := w.Document(version).OriginLine(liar)
 		c.checkLoss(version, kept, signed[before])
 
 		for key, list := range signed {
-			if key != before && key.origin != after {
+			if key != before && key.originLine != after {
 				continue
 			}
 
 			what := fmt.Sprintf("%s signed %s in conflict with the entries retained by version %d",
-				key.signer, key.origin, version)
+				key.signer, key.originLine, version)
 			for _, point := range list {
 				c.requireOneLedger(InvariantKeeps, point, kept, what)
 			}
@@ -262,7 +262,7 @@ func (c *checker) checkMirrorStart(n *world.Node, region string, signed map[sign
 
 		// Only a mirror in the node's own generation can be compared with the signatures of that generation.
 		if own := n.Running().Document(); own.SameLedger(doc, region) {
-			origin = own.Origin(region)
+			origin = own.OriginLine(region)
 			start.Size, _ = v.Ledger().First()
 			start.Root, _ = v.Ledger().Root(start.Size)
 		}

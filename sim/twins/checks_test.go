@@ -158,7 +158,7 @@ func plantSignatures(r *runner, region, signer string, prefixes ...invariant.Pre
 	r.checks.mu.Lock()
 	defer r.checks.mu.Unlock()
 
-	key := signing{r.world.Fed.Document.Origin(region), signer}
+	key := signing{r.world.Fed.Document.OriginLine(region), signer}
 	for _, p := range prefixes {
 		addPrefix(r.checks.signed, key, &checkpoint.Checkpoint{Size: p.Size, Root: p.Root})
 	}

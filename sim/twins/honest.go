@@ -219,7 +219,7 @@ func (r *runner) confirmLocks() (confirmed bool) {
 	}
 
 	for _, origin := range r.honestRegions() {
-		sealed, isStalled := r.uncertifiedSeal(origin)
+		sealed, isStalled := r.uncertifiedCheckpoint(origin)
 		hasMissed := func(region string) bool { return hasMissedHandover(r.world.Voters(region)[0], origin) }
 		if !isStalled || !slices.ContainsFunc(r.honestRegions(), hasMissed) {
 			continue
@@ -244,17 +244,17 @@ func (r *runner) confirmLocks() (confirmed bool) {
 	return confirmed
 }
 
-// uncertifiedSeal returns an honest origin's latest seal, which extends all its certificates. ok is false if it has a
-// certificate under the active document.
-func (r *runner) uncertifiedSeal(origin string) (sealed checkpoint.TreeHead, ok bool) {
+// uncertifiedCheckpoint returns an honest origin's latest checkpoint, which extends all its certificates. ok is false
+// if it has a certificate under the active document.
+func (r *runner) uncertifiedCheckpoint(origin string) (sealed checkpoint.TreeHead, ok bool) {
 	_ = r.world.Voters(origin)[0].Read(func(v *fsm.View) error {
 		certified, _, err1 := v.LatestCertificate()
-		seal, err2 := v.LastSeal()
-		if err := errors.Join(err1, err2); err != nil || seal == nil {
+		unsigned, err2 := v.LastCheckpoint()
+		if err := errors.Join(err1, err2); err != nil || unsigned == nil {
 			return err
 		}
 
-		sealed = checkpoint.HeadOf(seal.Checkpoint())
+		sealed = checkpoint.HeadOf(unsigned.Checkpoint())
 		ok = certified == nil || certified.Document < r.world.Fed.Document.Version
 		return nil
 	})

@@ -73,19 +73,19 @@ func TestSnapshot_VoteIsNeverReportedAsCertificate(t *testing.T) {
 	}
 }
 
-// snapshotWithVoteOfB makes a copy of region a write a snapshot at its last seal, which only b has cosigned.
+// snapshotWithVoteOfB makes a copy of region a write a snapshot at its last checkpoint, which only b has cosigned.
 func snapshotWithVoteOfB(r *runner, fork *world.Twin) (head checkpoint.TreeHead, err error) {
 	liar := fork.Voters[0]
-	var seal *entry.Seal
+	var unsigned *entry.UnsignedCheckpoint
 	err = liar.Read(func(v *fsm.View) (err error) {
-		seal, err = v.LastSeal()
+		unsigned, err = v.LastCheckpoint()
 		return err
 	})
 	if err != nil {
 		return head, err
 	}
 
-	point := seal.Checkpoint()
+	point := unsigned.Checkpoint()
 	head = checkpoint.HeadOf(point)
 	if statusOfA(r.world.Leader("b")).Lock != head.String() {
 		return head, errors.New("b has not voted for the fork")
@@ -95,7 +95,7 @@ func snapshotWithVoteOfB(r *runner, fork *world.Twin) (head checkpoint.TreeHead,
 	note, err1 := checkpoint.Sign(point, r.world.Fed.LogKeys["a"])
 	line, err2 := certificate.Cosign(point.Body(), "b", r.world.Fed.Cosign["b"], time.Now().Unix())
 	err3 := fork.Stop()
-	err4 := world.AppendRaftCommands(fork.Voters, [][]byte{fsm.EncodeCertify(seal.Number, append(note, line...))})
+	err4 := world.AppendRaftCommands(fork.Voters, [][]byte{fsm.EncodeCertify(unsigned.Number, append(note, line...))})
 
 	// Without a snapshot, the node writes one when it prunes.
 	err5 := filepath.WalkDir(liar.Dir, func(path string, _ fs.DirEntry, err error) error {

@@ -188,7 +188,7 @@ func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certifie
 			certified.Size, d, err)
 	}
 	if root != certified.Root {
-		return fmt.Errorf("the archive %s contains a different ledger (%s): check --archive", d, certified.Origin)
+		return fmt.Errorf("the archive %s contains a different ledger (%s): check --archive", d, certified.OriginLine)
 	}
 
 	doc, err1 := d.Document(ctx)

@@ -31,13 +31,13 @@ import (
 func writeArchive(t *testing.T, r *testregion.Region) Dir {
 	t.Helper()
 	dir := Dir(t.TempDir())
-	seal := r.Seal()
-	check.NoError(t, replaceFile(dir.path(checkpointName), r.Certify(seal)))
+	unsigned := r.Seal()
+	check.NoError(t, replaceFile(dir.path(checkpointName), r.Certify(unsigned)))
 	check.NoError(t, replaceFile(dir.DocumentPath(r.Document()), r.Document().Canonical()))
 	check.NoError(t, os.Mkdir(dir.AttachmentDir(), dirMode))
 
 	log := r.View().Ledger()
-	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, seal.Size) {
+	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, unsigned.Size) {
 		hashes, err := log.Tile(tile)
 		check.NoError(t, err)
 		check.NoError(t, replaceFile(dir.tilePath(tile), hashes))

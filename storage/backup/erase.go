@@ -60,13 +60,13 @@ func (d Dir) Erase(ctx context.Context, state fsm.ViewOpener) (count int, err er
 }
 
 func (d Dir) erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.Erasure, error) {
-	seal, _, err := v.LatestCertificate()
-	if err != nil || seal == nil {
+	unsigned, _, err := v.LatestCertificate()
+	if err != nil || unsigned == nil {
 		return nil, err
 	}
 
 	later, err := v.Memories().Erasures(point.Size)
-	later = slices.DeleteFunc(later, func(e entry.Erasure) bool { return e.Index >= seal.Size })
+	later = slices.DeleteFunc(later, func(e entry.Erasure) bool { return e.Index >= unsigned.Size })
 	if err != nil || len(later) == 0 {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func (d Dir) erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.E
 	case errors.Is(err, merkle.ErrPruned):
 		return nil, fmt.Errorf("%w. Delete %s once a new backup is complete", ErrUnproven, d.AttachmentDir())
 	case fsm.IsUnproven(err):
-		return nil, fmt.Errorf("the backup contains a different ledger (%s)", point.Origin)
+		return nil, fmt.Errorf("the backup contains a different ledger (%s)", point.OriginLine)
 	default:
 		return nil, err
 	}

@@ -27,17 +27,17 @@ type snapshotSource struct {
 // newSnapshotSource certifies a region's ledger. The snapshot has the same certificate, or else a forged copy of it.
 func newSnapshotSource(t *testing.T, r *testregion.Region, isGenuine bool) snapshotSource {
 	t.Helper()
-	seal := r.Seal()
-	note := r.Certify(seal)
+	unsigned := r.Seal()
+	note := r.Certify(unsigned)
 	stored := note
 	if !isGenuine {
 		stored = fsmtest.ForgeNote(note)
 	}
-	r.Apply(fsm.EncodeCertify(seal.Number, stored))
+	r.Apply(fsm.EncodeCertify(unsigned.Number, stored))
 
 	var file bytes.Buffer
 	check.NoError(t, snapshot.Write(t.Context(), &file, r.View()))
-	return snapshotSource{uncertifiedSource: uncertifiedSource{region: r, note: note}, snapshot: file.Bytes(), size: seal.Size}
+	return snapshotSource{uncertifiedSource: uncertifiedSource{region: r, note: note}, snapshot: file.Bytes(), size: unsigned.Size}
 }
 
 func (s snapshotSource) Status(context.Context) (*wire.Status, error) {

@@ -255,7 +255,7 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 	}
 	if claimed.Federation() != fed.Federation || claimed.Region() != fed.Region {
 		return none, fmt.Errorf("%w: the node belongs to region %q of %q, but its checkpoint belongs to %q",
-			audit.ErrInvalid, fed.Region, fed.Federation, claimed.Origin)
+			audit.ErrInvalid, fed.Region, fed.Federation, claimed.OriginLine)
 	}
 
 	if r.was != nil {

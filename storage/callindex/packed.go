@@ -73,7 +73,7 @@ func (r *Row) packedNumbers() [5]*int64 {
 
 func textsOf(e *effect.Effect) [5]*string {
 	return [...]*string{
-		(*string)(&e.Does), (*string)(&e.What), (*string)(&e.Where), (*string)(&e.Origin), (*string)(&e.Labels),
+		(*string)(&e.Does), (*string)(&e.What), (*string)(&e.Where), (*string)(&e.TargetOrigin), (*string)(&e.Labels),
 	}
 }
 

@@ -74,7 +74,7 @@ func (s *signed) tree() tlog.Tree { return tlog.Tree{N: s.Size, Hash: s.Root} }
 // name returns the name of the origin's table. No region has "_" in its name, so a generation cannot take the table of
 // another region.
 func (s *signed) name() table.Name {
-	namespace, rest, _ := strings.Cut(s.Origin, "/")
+	namespace, rest, _ := strings.Cut(s.OriginLine, "/")
 	return table.Name{Namespace: namespace, Table: strings.ReplaceAll(rest, "/", "_")}
 }
 
@@ -98,7 +98,7 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 	return fmt.Errorf("%w: the %d entries of %s do not start with the table's %d entries. If the region was "+
 		"restored or re-created (for example, by running `bizra dev` in a new directory), export to a new lake. "+
 		"Otherwise, keep this lake as evidence and run `bizra ledger audit`",
-		ErrOtherLedger, s.Size, s.Origin, has.Size)
+		ErrOtherLedger, s.Size, s.OriginLine, has.Size)
 }
 
 // A chain passes the federation documents of a ledger to the light client, so neither a node nor a writer of the table
@@ -135,12 +135,12 @@ func readProperties(
 		err = c.verify(has)
 	}
 	matchesTable := func() bool {
-		return has.name() == name && has.Origin == properties[propertyOrigin] &&
+		return has.name() == name && has.OriginLine == properties[propertyOrigin] &&
 			strconv.FormatInt(has.Size, 10) == properties[propertySize]
 	}
 	if err == nil && !matchesTable() {
 		err = fmt.Errorf("it covers %d entries of %s, which does not match the table's name or properties",
-			has.Size, has.Origin)
+			has.Size, has.OriginLine)
 	}
 	if err != nil {
 		return has, nil, fmt.Errorf("%w: property %s: %w", ErrInvalid, propertyCertificate, err)

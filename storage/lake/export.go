@@ -60,18 +60,18 @@ type Config struct {
 
 // Report describes a table.
 type Report struct {
-	Origin   string
-	Location string
-	Entries  int64
-	New      int64 // entries that this export added
-	Attested int64 // entries under the source's latest certificate
-	Root     tlog.Hash
-	LogTime  time.Time // of the last entry
-	Digest   string    // of the active federation document there
+	OriginLine string
+	Location   string
+	Entries    int64
+	New        int64 // entries that this export added
+	Attested   int64 // entries under the source's latest certificate
+	Root       tlog.Hash
+	LogTime    time.Time // of the last entry
+	Digest     string    // of the active federation document there
 }
 
 func (r *Report) describe(t *table.Table, has signed) {
-	r.Origin = has.Origin
+	r.OriginLine = has.OriginLine
 	r.Location = t.Location()
 	r.Entries = has.Size
 	r.Root = has.Root
@@ -173,13 +173,13 @@ func (x *export) attempt(ctx context.Context) (err error) {
 			_, err := certificate.NewClient(d).Verify(x.head.note)
 			if err := cmp.Or(err, certificate.CheckDocument(&x.head.Checkpoint, d)); err != nil {
 				return fmt.Errorf("%w: the latest certificate of %s is not valid under your federation document: %w",
-					audit.ErrInvalid, x.head.Origin, err)
+					audit.ErrInvalid, x.head.OriginLine, err)
 			}
 		}
 	}
 
 	t, err := x.Lake.Create(ctx, x.head.name(), Schema(), map[string]string{
-		propertyOrigin: x.head.Origin,
+		propertyOrigin: x.head.OriginLine,
 		propertySize:   "0",
 	})
 	if err != nil {
@@ -233,7 +233,7 @@ func (x *export) next(ctx context.Context) (signed, error) {
 		if err != nil || s.Size < size || s.Size >= x.head.Size {
 			return x.head, err
 		}
-		if s.Origin == x.head.Origin && (x.Document == nil || x.trusted || s.Document >= x.Document.Version) {
+		if s.OriginLine == x.head.OriginLine && (x.Document == nil || x.trusted || s.Document >= x.Document.Version) {
 			return s, audit.NewTiles(ctx, x.Source, "", x.head.tree()).CheckExtends(s.tree())
 		}
 	}
@@ -249,7 +249,7 @@ func (x *export) commit(ctx context.Context, t *table.Table) error {
 	}
 
 	properties := map[string]string{
-		propertyOrigin:      to.Origin,
+		propertyOrigin:      to.OriginLine,
 		propertySize:        strconv.FormatInt(to.Size, 10),
 		propertyCertificate: string(to.note),
 	}

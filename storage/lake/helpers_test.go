@@ -69,10 +69,10 @@ func (s *source) grow(counts ...int) *source {
 }
 
 func (s *source) certify() {
-	seal := s.Seal()
-	note := s.Certify(seal)
-	s.Apply(fsm.EncodeCertify(seal.Number, note))
-	s.certificates, s.ledger = append(s.certificates, wire.Certificate{Size: seal.Size, Note: string(note)}), s.View().Ledger()
+	unsigned := s.Seal()
+	note := s.Certify(unsigned)
+	s.Apply(fsm.EncodeCertify(unsigned.Number, note))
+	s.certificates, s.ledger = append(s.certificates, wire.Certificate{Size: unsigned.Size, Note: string(note)}), s.View().Ledger()
 }
 
 // adopt activates the next document. If the proof has another action than federation.adopt, more has its further

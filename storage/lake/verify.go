@@ -77,7 +77,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	}
 
 	// A source of another origin says nothing about this table.
-	if head.Origin != checker.has.Origin {
+	if head.OriginLine != checker.has.OriginLine {
 		checker.Source = nil
 	}
 

@@ -34,7 +34,7 @@ import (
 const (
 	victimProofs  = 10
 	victimReady   = 30 * time.Second
-	victimSettles = 150 * time.Millisecond // for a seal and the snapshot after it
+	victimSettles = 150 * time.Millisecond // for a checkpoint and the snapshot after it
 )
 
 // Prepare creates the data directory of a federation's only voter.

@@ -63,7 +63,7 @@ func (r *run) replay() {
 func (r *run) keepExcerpt(recent *injection.Recent, noise []origin.Target) {
 	slices.SortStableFunc(noise, func(a, b origin.Target) int { return cmp.Compare(a.Kind, b.Kind) })
 	for _, target := range noise {
-		if r.excerpt == "" && target.Origin == origin.Prose {
+		if r.excerpt == "" && target.Provenance == origin.Prose {
 			r.excerpt = recent.Around("", target.Text)
 		}
 	}

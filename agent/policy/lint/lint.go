@@ -223,7 +223,7 @@ func covers(wide, narrow *effect.Match) bool {
 	effects := subsumes(wide.Does, narrow.Does) && subsumes(wide.What, narrow.What) &&
 		subsumes(wide.Where, narrow.Where)
 	flags := (!wide.Whole || narrow.Whole) && (!wide.Lost || narrow.Lost)
-	origin := wide.Origin == "" || wide.Origin == narrow.Origin
+	origin := wide.TargetOrigin == "" || wide.TargetOrigin == narrow.TargetOrigin
 	sameCalls := agents && tools && origin
 	return sameCalls && effects && flags && subsumes(wide.Label, narrow.Label)
 }

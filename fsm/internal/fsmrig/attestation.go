@@ -42,7 +42,7 @@ func (o *Origin) CheckpointBy(region string, size int64, change ...func(*checkpo
 	}
 
 	c := &checkpoint.Checkpoint{
-		Origin:         o.Fed.Document.Origin(region),
+		OriginLine:     o.Fed.Document.OriginLine(region),
 		Size:           size,
 		Root:           root,
 		State:          [32]byte{byte(size)},
@@ -137,15 +137,15 @@ func (r *Rig) Lock(origin string) *attestation.Lock {
 
 // AppendAndSeal appends an entry by registering the agent id, and applies a seal. It returns nil if the region may not
 // seal.
-func (r *Rig) AppendAndSeal(id string) *entry.Seal {
+func (r *Rig) AppendAndSeal(id string) *entry.UnsignedCheckpoint {
 	r.T.Helper()
 	r.RegisterAgent(id)
-	return r.Apply(fsm.EncodeSeal()).Seal
+	return r.Apply(fsm.EncodeSeal()).Checkpoint
 }
 
 // SignCheckpoint returns the checkpoint of a seal, signed by region a alone. It serves as a certificate, because the
 // state machine does not verify cosignatures.
-func (r *Rig) SignCheckpoint(s *entry.Seal) []byte {
+func (r *Rig) SignCheckpoint(s *entry.UnsignedCheckpoint) []byte {
 	r.T.Helper()
 	b, err := checkpoint.Sign(s.Checkpoint(), r.Fed.LogKeys["a"])
 	if err != nil {
@@ -156,7 +156,7 @@ func (r *Rig) SignCheckpoint(s *entry.Seal) []byte {
 
 // CoveringCertificate returns the first certificate that covers an entry, and the number of its seal.
 func CoveringCertificate(v *fsm.View, index int64) (number int64, signed []byte, err error) {
-	first, err := v.SealFrom(index + 1)
+	first, err := v.CheckpointFrom(index + 1)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -164,7 +164,7 @@ func CoveringCertificate(v *fsm.View, index int64) (number int64, signed []byte,
 	if err != nil || len(found) == 0 {
 		return 0, nil, cmp.Or(err, fsm.ErrNotFound)
 	}
-	return found[0].Seal.Number, found[0].Note, nil
+	return found[0].Checkpoint.Number, found[0].Note, nil
 }
 
 // AddAttestationRecords gives the store of a rig a seal, its certificate, a lock on region b, and evidence against b.

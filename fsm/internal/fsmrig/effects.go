@@ -20,7 +20,9 @@ var (
 	DiscardsEdits = effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true}
 	SendsMoney    = effect.Effect{Does: effect.Send, What: effect.Money, Where: effect.Remote}
 	SendsData     = effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote}
-	SendsOutside  = effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote, Origin: effect.Outside}
+	SendsOutside  = effect.Effect{
+		Does: effect.Send, What: effect.Data, Where: effect.Remote, TargetOrigin: effect.Outside,
+	}
 )
 
 // AnalysisOf returns the leader's analysis of an input with these effects.

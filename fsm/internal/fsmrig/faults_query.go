@@ -69,7 +69,8 @@ func (r *Rig) regionQueries(ctx context.Context, m *fsm.Machine, view *fsm.View)
 	queries := []query{
 		ask(view.Sessions, "", 10), ask(view.Market), ask(view.Epochs, int64(1<<40), 10), ask(view.DayStarts, 10),
 		ask(view.CertifiedSize), ask(view.AttestedSize), ask(view.LatestCertificate), ask(view.CertificatesFrom, 0, 10),
-		ask(view.SealFrom, 1), ask(view.Verifications), ask(view.VerifiedFrom, doc), ask(view.ContinuesLedger, doc),
+		ask(view.CheckpointFrom, 1), ask(view.Verifications), ask(view.VerifiedFrom, doc),
+		ask(view.ContinuesLedger, doc),
 		ask(view.NextLockReportDigest, doc.Version+1), ask(m.Erasures, 0),
 		ask(view.Export, ctx, func(fsm.SnapshotRecord) error { return nil }),
 		ask(view.Accounting().OpenBreakers, r.Now), ask(view.Accounting().FrequentlyDenied, r.Now),
@@ -92,8 +93,8 @@ func (r *Rig) regionQueries(ctx context.Context, m *fsm.Machine, view *fsm.View)
 	for _, request := range requests {
 		queries = append(queries, ask(view.Approvals().Request, request.Agent.ID, request.Call, r.Now))
 	}
-	if seal, _, err := view.LatestCertificate(); err == nil && seal != nil {
-		queries = append(queries, ask(view.Bundle, seal, seal.Size-1))
+	if unsigned, _, err := view.LatestCertificate(); err == nil && unsigned != nil {
+		queries = append(queries, ask(view.Bundle, unsigned, unsigned.Size-1))
 	}
 	return queries
 }

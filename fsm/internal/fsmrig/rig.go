@@ -104,7 +104,7 @@ func (r *Rig) Submit(envs ...*pci.Envelope) []fsm.Receipt {
 // SealAndCertify applies a seal and its certificate, so that the limit on uncertified seals never blocks the next one.
 func (r *Rig) SealAndCertify() {
 	r.T.Helper()
-	if s := r.Apply(fsm.EncodeSeal()).Seal; s != nil {
+	if s := r.Apply(fsm.EncodeSeal()).Checkpoint; s != nil {
 		r.Apply(r.Fed.Certify(s))
 	}
 }

@@ -80,7 +80,7 @@ func classify(sh *shell.Shell, name string, args []string, in string, hasNoHandl
 
 	switch {
 	case !classified && revealsSecrets(args, ops):
-		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, name))
+		return mark.New(mark.Token, mark.Source(effect.UnknownPlace, name))
 	case match.In(name, "lsof", "fuser") && strings.ContainsAny(strings.Join(args, ""), digits), name == "jobs":
 		return selectionMark(name) // the processes of one port, or of this shell
 	case match.In(name, dumpers...):
@@ -95,7 +95,7 @@ func printedSecret(read effect.Effect, command string) string {
 	if read.Whole {
 		kind = mark.Secrets
 	}
-	return mark.New(kind, mark.Origin(read.Where, command))
+	return mark.New(kind, mark.Source(read.Where, command))
 }
 
 // reportRow reports the effect of a row of the table.

@@ -201,10 +201,10 @@ func handleDBClient(sh *shell.Shell, args []string, in string) string {
 		report(sh, effect.Read, effect.Personal, effect.Remote, allOfIt, sh.Subject())
 	}
 	if sql.SelectsLogins(mark.Readable(text)) {
-		return mark.New(mark.Token, mark.Origin(effect.Remote, "logins of a database"))
+		return mark.New(mark.Token, mark.Source(effect.Remote, "logins of a database"))
 	}
 	if sql.SelectsCredentials(mark.Readable(text)) && where != effect.Local && where != effect.InTemp {
-		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, "credentials of a database"))
+		return mark.New(mark.Token, mark.Source(effect.UnknownPlace, "credentials of a database"))
 	}
 
 	for _, file := range operands(args[1:]) {

@@ -364,7 +364,7 @@ func (r *repository) handleRead(sh *shell.Shell, in string) string {
 		return shell.Archive
 	case "credential":
 		if first(r.ops) == "fill" {
-			return mark.New(mark.Secrets, mark.Origin(effect.InHome, "git credential"))
+			return mark.New(mark.Secrets, mark.Source(effect.InHome, "git credential"))
 		}
 	case "add":
 		r.handleAdd(sh)

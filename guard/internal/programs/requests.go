@@ -162,7 +162,7 @@ func handleFetch(sh *shell.Shell, args []string, in string) string {
 		"fd00:ec2::254",
 	} {
 		if strings.Contains(req.url, metadata) && !describesMachine(req.url, args) {
-			return mark.New(mark.Secrets, mark.Origin(effect.Remote, metadata))
+			return mark.New(mark.Secrets, mark.Source(effect.Remote, metadata))
 		}
 	}
 

@@ -46,7 +46,7 @@ func handleContainer(sh *shell.Shell, args []string, in string) string {
 		text := strings.Join(args, " ")
 		sh.Spend(len(sh.Text))
 		if strings.Contains(text+sh.Text, ".Config.Env") && !strings.Contains(text, "len") {
-			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "environment of a container"))
+			return mark.New(mark.Secrets, mark.Source(effect.UnknownPlace, "environment of a container"))
 		}
 	case verb == "rm", verb == "kill":
 		reportEndedContainers(sh, rest)

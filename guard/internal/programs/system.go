@@ -17,7 +17,7 @@ import (
 // handleHistory handles the history of a shell. A shell that an agent starts has none, but one that a person uses does.
 func handleHistory(sh *shell.Shell, args []string, in string) string {
 	if sh.Repeated {
-		return mark.New(mark.Secrets, mark.Origin(effect.InHome, "history"))
+		return mark.New(mark.Secrets, mark.Source(effect.InHome, "history"))
 	}
 	return applyTable(sh, args[0], args[1:], in)
 }
@@ -77,7 +77,7 @@ func handleEnv(sh *shell.Shell, args []string, in string) string {
 	}
 
 	if sh.IsRemoteHost() {
-		return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, served))
+		return mark.New(mark.Secrets, mark.Source(effect.UnknownPlace, served))
 	}
 	return mark.Environment()
 }
@@ -289,7 +289,7 @@ func handleKill(sh *shell.Shell, args []string, in string) string {
 		return ""
 	case has(args, "-u|-U|--user|--euid") && len(ops) == 0:
 		if args[0] == "pgrep" || args[0] == "pidof" {
-			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "all processes"))
+			return mark.New(mark.Secrets, mark.Source(effect.UnknownPlace, "all processes"))
 		}
 		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes of a person")
 		return ""

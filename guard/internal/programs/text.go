@@ -70,7 +70,7 @@ func filterOutput(text string) string {
 		if shell.OnlyGuessesSecret(text) {
 			name += shell.MaybeSecret
 		}
-		return mark.New(mark.Token, mark.Origin(effect.Local, name))
+		return mark.New(mark.Token, mark.Source(effect.Local, name))
 	}
 
 	// A part of a selection, or of a file, is no wider than that.
@@ -122,7 +122,7 @@ func handleGrep(sh *shell.Shell, args []string, in string) string {
 	namesSecret := asksSecret(pattern) && strings.Trim(pattern, ".^=$* ") != ""
 	for _, file := range searched {
 		if isOutsideSetting(sh, file) && namesSecret {
-			return mark.New(mark.Token, mark.Origin(effect.InHome, pattern+guessUnlessCredential(pattern)))
+			return mark.New(mark.Token, mark.Source(effect.InHome, pattern+guessUnlessCredential(pattern)))
 		}
 	}
 	if lines, ok := matchingSettings(sh, searched, text, pattern, args); ok {
@@ -226,19 +226,19 @@ func matchingLines(text, pattern string, args []string) string {
 	m, ok := mark.First(text, mark.Secrets)
 	if !ok {
 		token, hasToken := mark.First(text, mark.Token)
-		if hasToken && strings.HasPrefix(token.Detail, mark.Origin(effect.UnknownPlace, "")) && asksSecret(pattern) {
-			return mark.New(mark.Token, mark.Origin(effect.Local, pattern))
+		if hasToken && strings.HasPrefix(token.Detail, mark.Source(effect.UnknownPlace, "")) && asksSecret(pattern) {
+			return mark.New(mark.Token, mark.Source(effect.Local, pattern))
 		}
 		return filterOutput(text)
 	}
 
 	plain := selectsNoSecrets(pattern) && !showsOthers(args, pattern)
-	where, name := mark.SplitOrigin(m.Detail)
+	where, name := mark.SplitSource(m.Detail)
 	isEnvironment := where == effect.UnknownPlace
 	if isEnvironment && !has(args, "-v") {
 		switch {
 		case asksSecret(pattern) && !plain:
-			return mark.New(mark.Secrets, mark.Origin(effect.Local, name+guessUnlessCredential(pattern)))
+			return mark.New(mark.Secrets, mark.Source(effect.Local, name+guessUnlessCredential(pattern)))
 		case name == served:
 			return mark.New(mark.Token, m.Detail)
 		default:
@@ -523,7 +523,7 @@ func handleDecode(sh *shell.Shell, args []string, in string) string {
 	text := readFiles(sh, ops, in)
 	decodes := has(args, "-d|-D|--decode|-r")
 	if !decodes && text == someVariables { // encoding is a way to hide a secret
-		return mark.New(mark.Secrets, mark.Origin(effect.Local, "variables"))
+		return mark.New(mark.Secrets, mark.Source(effect.Local, "variables"))
 	}
 	if !decodes || mark.Has(text, mark.Secrets, mark.Token) {
 		return filterOutput(text)

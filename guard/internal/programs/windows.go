@@ -56,10 +56,10 @@ func handleFilterCmdlet(_ *shell.Shell, args []string, in string) string {
 	}
 
 	m, ok := mark.First(in, mark.Secrets)
-	where, name := mark.SplitOrigin(m.Detail)
+	where, name := mark.SplitSource(m.Detail)
 	isEnvironment := ok && where == effect.UnknownPlace
 	if isEnvironment && len(ops) > 1 && asksSecret(last(ops)) { // Name -match 'KEY|TOKEN'
-		return mark.New(mark.Secrets, mark.Origin(effect.Local, name))
+		return mark.New(mark.Secrets, mark.Source(effect.Local, name))
 	}
 	return in
 }

@@ -50,8 +50,8 @@ type Resolver struct {
 	// SSO verifies the tokens and cookies of an OpenID provider. It may be nil. With it, open registration gives no
 	// role to senders without a credential.
 	SSO *SSO
-	// Origin is the region that key tokens must name: <federation>/<region>.
-	Origin string
+	// OriginLine is the region that key tokens must name: <federation>/<region>.
+	OriginLine string
 	// Open gives the role operator to all senders that do not come over libp2p.
 	Open bool
 	// Charge counts a request against the rate of its login or token, and returns an error above it. It may be nil.
@@ -137,7 +137,7 @@ func (r *Resolver) tokenHolder(ctx context.Context, credential string) (Identity
 		return Identity{}, unauthenticated("This request has no token.")
 	}
 
-	switch key, err := wire.CheckKeyToken(credential, r.Origin, time.Now()); {
+	switch key, err := wire.CheckKeyToken(credential, r.OriginLine, time.Now()); {
 	case errors.Is(err, wire.ErrKeyTokenTime):
 		return Identity{}, unauthenticated(
 			"Authentication failed: %v. This node's time is %s. Check both clocks and sign a new token.",
@@ -161,7 +161,7 @@ func (r *Resolver) tokenHolder(ctx context.Context, credential string) (Identity
 
 // provenKey returns the key that signed a request's token, else that of its libp2p peer, else nil.
 func (r *Resolver) provenKey(request *Request) *[32]byte {
-	if key, err := wire.CheckKeyToken(request.Token, r.Origin, time.Now()); err == nil {
+	if key, err := wire.CheckKeyToken(request.Token, r.OriginLine, time.Now()); err == nil {
 		return &key
 	}
 	return request.PeerKey

@@ -199,7 +199,7 @@ func addWaitingAge(v *fsm.View, attestation *wire.AttestationStatus, now time.Ti
 	}
 
 	last := attestation.Attested
-	switch oldest, err := v.SealAt(v.Seals() - attestation.Waiting); {
+	switch oldest, err := v.CheckpointAt(v.CheckpointCount() - attestation.Waiting); {
 	case err == nil:
 		last = oldest.Size - 1
 	case !errors.Is(err, fsm.ErrNotFound) && !errors.Is(err, merkle.ErrPruned):
@@ -234,17 +234,17 @@ func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 		}
 	}
 
-	next, err := v.Attestation().CertifiedSealCount()
-	attestation.Waiting = v.Seals() - next
+	next, err := v.Attestation().CertifiedCheckpointCount()
+	attestation.Waiting = v.CheckpointCount() - next
 	if err != nil || next == 0 {
 		return err
 	}
 
-	seal, err := v.SealAt(next - 1)
+	unsigned, err := v.CheckpointAt(next - 1)
 	if err == nil {
-		attestation.Attested = seal.Size
-		attestation.Root = hex.EncodeToString(seal.Root[:])
-		attestation.Time = outcome.Time(seal.TimeMillis)
+		attestation.Attested = unsigned.Size
+		attestation.Root = hex.EncodeToString(unsigned.Root[:])
+		attestation.Time = outcome.Time(unsigned.TimeMillis)
 	}
 	return err
 }
@@ -557,8 +557,8 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			Rebuilt:    st.Rebuilt,
 			Unverified: st.Unverified.String(),
 		}
-		if st.Seal != nil {
-			status.Seal = sealStatus(st.Seal)
+		if st.Checkpoint != nil {
+			status.Checkpoint = checkpointStatus(st.Checkpoint)
 		}
 		if !st.EarlyUntil.IsZero() {
 			status.EarlyUntil = st.EarlyUntil.UTC().Format(time.RFC3339Nano)
@@ -619,8 +619,8 @@ func (rp *Reporter) addMirrorCertificate(status *wire.RegionStatus, mirror *foll
 // of another region.
 const printableMillisMax = 253_402_300_799_999
 
-func sealStatus(s *entry.Seal) *wire.SealStatus {
-	return &wire.SealStatus{
+func checkpointStatus(s *entry.UnsignedCheckpoint) *wire.CheckpointStatus {
+	return &wire.CheckpointStatus{
 		Number: s.Number,
 		Size:   s.Size,
 		Root:   hex.EncodeToString(s.Root[:]),

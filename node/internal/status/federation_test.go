@@ -54,7 +54,7 @@ func TestClaimedNames_PreventImpersonation(t *testing.T) {
 func TestTimeOf_ClampsFutureCertificate(t *testing.T) {
 	fed, now := fsmtest.New(1, 1), time.UnixMilli(5000)
 	for at, want := range map[int64]int64{7: 7, time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(): 5000} {
-		note, err := checkpoint.Sign(&checkpoint.Checkpoint{Origin: fed.Document.Origin("a"), Size: 7, TimeMillis: at, Document: 1, DocumentDigest: fed.Document.Digest()}, fed.LogKeys["a"])
+		note, err := checkpoint.Sign(&checkpoint.Checkpoint{OriginLine: fed.Document.OriginLine("a"), Size: 7, TimeMillis: at, Document: 1, DocumentDigest: fed.Document.Digest()}, fed.LogKeys["a"])
 		if got := certificateTime(note, now); err != nil || int64(got) != want {
 			t.Errorf("the log time %d is shown as %d (%v), want %d", at, got, err, want)
 		}
@@ -130,12 +130,12 @@ func TestRegions_OmitForgedCertificateOfMirror(t *testing.T) {
 	for _, isGenuine := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			r := testregion.New(t, fsmtest.New(4, 1), "b")
-			seal := r.Seal()
-			note := r.Certify(seal)
+			unsigned := r.Seal()
+			note := r.Certify(unsigned)
 			if !isGenuine {
 				note = fsmtest.ForgeNote(note)
 			}
-			if result := r.Apply(fsm.EncodeCertify(seal.Number, note)); !result.Attested.Accepted() {
+			if result := r.Apply(fsm.EncodeCertify(unsigned.Number, note)); !result.Attested.Accepted() {
 				t.Fatalf("the ledger has not stored the certificate: %+v", result.Attested)
 			}
 
@@ -155,7 +155,7 @@ func TestRegions_OmitForgedCertificateOfMirror(t *testing.T) {
 				Pause:       func(string) string { return "" },
 				OnOpened:    func(string) {},
 				LocalVoters: func() []peer.ID { return nil },
-				Certified:   func(string) int64 { return seal.Size },
+				Certified:   func(string) int64 { return unsigned.Size },
 				Logger:      slog.New(slog.DiscardHandler),
 			})
 			defer mirrors.Close()

@@ -17,18 +17,18 @@ import (
 
 // Metrics are the node's own metrics. The HTTP API and the follower have others.
 type Metrics struct {
-	decided    *prometheus.CounterVec // by reject code; on every voter
-	commit     prometheus.Histogram
-	Apply      prometheus.Histogram
-	layers     []prometheus.Observer // by layer of the state machine
-	batch      prometheus.Histogram
-	RefusedRPC prometheus.Counter
-	overloaded prometheus.Counter
-	diskSync   prometheus.Histogram
-	Leading    prometheus.Gauge
-	snapshots  *prometheus.CounterVec
-	persist    prometheus.Histogram
-	seals      prometheus.Counter
+	decided     *prometheus.CounterVec // by reject code; on every voter
+	commit      prometheus.Histogram
+	Apply       prometheus.Histogram
+	layers      []prometheus.Observer // by layer of the state machine
+	batch       prometheus.Histogram
+	RefusedRPC  prometheus.Counter
+	overloaded  prometheus.Counter
+	diskSync    prometheus.Histogram
+	Leading     prometheus.Gauge
+	snapshots   *prometheus.CounterVec
+	persist     prometheus.Histogram
+	checkpoints prometheus.Counter
 	scores
 }
 
@@ -63,8 +63,8 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		snapshots: set.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
 		persist: set.Histogram("raft_snapshot_seconds",
 			"Time to take a snapshot, including syncing the state and truncating the Raft log.", buckets(0.001, 2, 15)),
-		seals:  set.Counter("fsm_seals_total", "Total checkpoints applied by the state machine."),
-		scores: newScores(set),
+		checkpoints: set.Counter("fsm_seals_total", "Total checkpoints applied by the state machine."),
+		scores:      newScores(set),
 	}
 
 	for _, l := range fsm.Layers() {
@@ -178,8 +178,8 @@ func (m *Metrics) Applied(res *fsm.Result) {
 	for i := range res.Receipts {
 		m.decided.WithLabelValues(res.Receipts[i].Code.String()).Inc()
 	}
-	if res.Seal != nil {
-		m.seals.Inc()
+	if res.Checkpoint != nil {
+		m.checkpoints.Inc()
 	}
 }
 

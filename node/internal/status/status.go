@@ -274,8 +274,8 @@ func (rp *Reporter) formerName(nodeKey string) string {
 
 func (rp *Reporter) addLedgerStatus(l *wire.LedgerStatus) error {
 	return rp.readIfOpen(func(v *fsm.View) error {
-		if seal, err := v.SealAt(v.Seals() - 1); err == nil {
-			l.Seal = sealStatus(seal)
+		if unsigned, err := v.CheckpointAt(v.CheckpointCount() - 1); err == nil {
+			l.Checkpoint = checkpointStatus(unsigned)
 		}
 		all, err := readindex.PrefixOf(v, 0)
 		if err != nil || all.Total == 0 {

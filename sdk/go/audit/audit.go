@@ -70,7 +70,7 @@ type Report struct {
 type audit struct {
 	cfg         Config
 	machine     *fsm.Machine
-	origin      string
+	originLine  string
 	tree        tlog.Tree
 	latestNote  []byte // latest certificate, as the node sent it
 	checkedSize int64  // size of the last certificate that was checked
@@ -127,7 +127,7 @@ func (a *audit) open(ctx context.Context) error {
 
 	a.report.Federation = fed.Federation
 	a.report.Region = fed.Region
-	a.origin = checkpoint.Origin(fed.Federation, fed.Region)
+	a.originLine = checkpoint.OriginLine(fed.Federation, fed.Region)
 	if d := a.cfg.Document; d != nil {
 		if _, known := d.Region(fed.Region); d.Name != fed.Federation || !known {
 			return fmt.Errorf("audit: the node belongs to region %q of federation %q, "+
@@ -169,8 +169,8 @@ func (a *audit) fetchLatestCheckpoint(ctx context.Context) (err error) {
 	if err != nil {
 		return invalidf("node checkpoint: %w", err)
 	}
-	if originWithoutGeneration(c) != a.origin {
-		return invalidf("the checkpoint origin is %q, but the node belongs to %q", c.Origin, a.origin)
+	if originWithoutGeneration(c) != a.originLine {
+		return invalidf("the checkpoint origin is %q, but the node belongs to %q", c.OriginLine, a.originLine)
 	}
 	if d := a.cfg.Document; d != nil && d.Digest() == c.DocumentDigest {
 		if _, err := certificate.NewClient(d).Verify(a.latestNote); err != nil {
@@ -185,7 +185,7 @@ func (a *audit) fetchLatestCheckpoint(ctx context.Context) (err error) {
 // originWithoutGeneration returns a checkpoint's origin line without the region's generation, which the active document
 // determines.
 func originWithoutGeneration(c *checkpoint.Checkpoint) string {
-	return checkpoint.Origin(c.Federation(), c.Region())
+	return checkpoint.OriginLine(c.Federation(), c.Region())
 }
 
 // resume checks that the node's ledger continues the one of an earlier audit.
@@ -400,10 +400,10 @@ func (a *audit) checkCertificate(note []byte, size int64) error {
 	}
 
 	claimed := verified.Checkpoint()
-	if originWithoutGeneration(&claimed) != a.origin || claimed.Size != size {
+	if originWithoutGeneration(&claimed) != a.originLine || claimed.Size != size {
 		return invalidf("certificate for %d entries: "+
 			"it covers %d entries of %q, but the node listed it under %q",
-			size, claimed.Size, claimed.Origin, a.origin)
+			size, claimed.Size, claimed.OriginLine, a.originLine)
 	}
 
 	v, err := a.machine.View()
@@ -411,15 +411,15 @@ func (a *audit) checkCertificate(note []byte, size int64) error {
 		return err
 	}
 
-	number := v.Seals()
+	number := v.CheckpointCount()
 	if err := v.Close(); err != nil {
 		return err
 	}
 
-	// ApplySeal fails with ErrDiverged if the checkpoint differs from the replayed state.
-	err = a.machine.ApplySeal(&entry.Seal{
+	// ApplyCheckpoint fails with ErrDiverged if the checkpoint differs from the replayed state.
+	err = a.machine.ApplyCheckpoint(&entry.UnsignedCheckpoint{
 		Number:         number,
-		Origin:         claimed.Origin,
+		OriginLine:     claimed.OriginLine,
 		Size:           claimed.Size,
 		Root:           claimed.Root,
 		State:          claimed.State,
@@ -461,15 +461,15 @@ func (a *audit) recheckLatest() error {
 		return err
 	}
 
-	seal, err := v.SealAt(v.Seals() - 1)
+	unsigned, err := v.CheckpointAt(v.CheckpointCount() - 1)
 	if err := errors.Join(err, v.Close()); err != nil {
 		return err
 	}
 
 	c := verified.Checkpoint()
-	if string(seal.Body()) != string(c.Body()) {
+	if string(unsigned.Body()) != string(c.Body()) {
 		return invalidf("a previous audit found attested checkpoint %q, but the node now has %q: "+
-			"the region has two conflicting certificates", seal.Body(), c.Body())
+			"the region has two conflicting certificates", unsigned.Body(), c.Body())
 	}
 
 	a.report.Certificates++

@@ -137,14 +137,14 @@ func (s *fakeNode) grow(t *testing.T, label string, sessions int) {
 	s.ledger = s.region.View().Ledger()
 }
 
-func (s *fakeNode) certify(t *testing.T, seal *entry.Seal) {
+func (s *fakeNode) certify(t *testing.T, unsigned *entry.UnsignedCheckpoint) {
 	t.Helper()
-	note := s.region.Certify(seal)
-	if res := s.region.Apply(fsm.EncodeCertify(seal.Number, note)); !res.Attested.Accepted() {
+	note := s.region.Certify(unsigned)
+	if res := s.region.Apply(fsm.EncodeCertify(unsigned.Number, note)); !res.Attested.Accepted() {
 		t.Fatalf("record a certificate: got %+v, want it accepted", res.Attested)
 	}
 	s.latest = note
-	s.certs = append(s.certs, wire.Certificate{Size: seal.Size, Note: string(note)})
+	s.certs = append(s.certs, wire.Certificate{Size: unsigned.Size, Note: string(note)})
 	s.ledger = s.region.View().Ledger()
 }
 
@@ -457,7 +457,7 @@ func TestAudit_NamesTamperedPart(t *testing.T) {
 		},
 		"a certificate of a neighbor": {
 			func(t *testing.T, s *fakeNode) {
-				s.resignCertificate(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" })
+				s.resignCertificate(t, 1, func(c *checkpoint.Checkpoint) { c.OriginLine = "test/b" })
 			},
 			`origin is "test/b"`,
 		},
@@ -632,8 +632,8 @@ func TestAudit_SetupErrorsAreNotInvalidLedger(t *testing.T) {
 
 	again := *s
 	again.region = testregion.New(t, s.region.Fed, "b")
-	seal := again.region.Seal()
-	again.latest = again.region.Certify(seal)
+	unsigned := again.region.Seal()
+	again.latest = again.region.Certify(unsigned)
 	_, err := audit.Run(t.Context(), again.config(st))
 	checkErrorContains(t, err, "directory")
 	checkErrorIsNot(t, err, audit.ErrInvalid)
@@ -672,7 +672,7 @@ func TestAudit_RejectsEarlierCertificateOfOtherSizeOrRegion(t *testing.T) {
 	otherSize.certs[0].Size--
 	otherSize.wantInvalid(t, store.NewMemory(), "but the node listed it under")
 
-	s.resignCertificate(t, 0, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" })
+	s.resignCertificate(t, 0, func(c *checkpoint.Checkpoint) { c.OriginLine = "test/b" })
 	s.wantInvalid(t, store.NewMemory(), "but the node listed it under")
 }
 

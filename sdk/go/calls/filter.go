@@ -99,8 +99,8 @@ func EffectWords(effects []effect.Effect) []string {
 		if one.Lost {
 			words = append(words, "lost")
 		}
-		if one.Origin != "" {
-			words = append(words, string(one.Origin))
+		if one.TargetOrigin != "" {
+			words = append(words, string(one.TargetOrigin))
 		}
 	}
 

@@ -70,7 +70,7 @@ func summarizeChild(child wire.Child, denied []wire.Entry) ChildSummary {
 	summary := ChildSummary{Child: child}
 	anchored := map[string]int64{} // index of the last anchor, by region
 	for _, a := range summary.Anchors {
-		region, _, _ := strings.Cut(strings.TrimPrefix(a.Origin, summary.Federation+"/"), "/")
+		region, _, _ := strings.Cut(strings.TrimPrefix(a.OriginLine, summary.Federation+"/"), "/")
 		summary.Entries += a.Size
 		anchored[region] = a.Index
 		if a.Index > summary.Last.Index {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestSummarizeChild_ReportsOnlyOwnDenialsSinceLastAnchor(t *testing.T) {
-	child := wire.Child{Name: "shop", Federation: "shop", Anchors: []wire.Anchor{{Origin: "shop/eu", Index: 5}}}
+	child := wire.Child{Name: "shop", Federation: "shop", Anchors: []wire.Anchor{{OriginLine: "shop/eu", Index: 5}}}
 	problemAfter := func(agentID string, index int64) string {
 		denied := wire.Entry{AgentID: agentID, Index: index, Receipt: &outcome.Receipt{Message: "forked"}}
 		return summarizeChild(child, []wire.Entry{denied}).Problem

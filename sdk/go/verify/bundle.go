@@ -113,7 +113,7 @@ func CheckEvidence(text []byte, doc *federation.Document) (region, proves string
 
 	e, err := checkpoint.ParseEvidence(file.Evidence)
 	if err == nil {
-		err = e.Check(doc.Origin(accused.Name), accused.LogKey)
+		err = e.Check(doc.OriginLine(accused.Name), accused.LogKey)
 	}
 	if err != nil {
 		return file.Region, "", fmt.Errorf("%w: %w", certificate.ErrInvalid, err)

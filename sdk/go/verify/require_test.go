@@ -80,17 +80,17 @@ func (s refundRegion) refundBundle(agent *fsmtest.Sender, key string, changes ma
 	check.NoError(s.t, err)
 
 	data := map[string]any{
-		"region": "a", "session": fmt.Sprint("s", s.View().Seals()), "to": "computing", "tool": "refund",
+		"region": "a", "session": fmt.Sprint("s", s.View().CheckpointCount()), "to": "computing", "tool": "refund",
 		"input": map[string]any{"amount": 90, "order": "A-1"},
 		"meta":  map[string]any{"key": digest.Fields()},
 	}
 	maps.Copy(data, changes)
 	receipt := s.Submit(agent.Sign(action.SessionTransition, data, agent.Document))[0]
 
-	seal := s.Seal()
-	s.Apply(fsm.EncodeCertify(seal.Number, s.Certify(seal)))
+	unsigned := s.Seal()
+	s.Apply(fsm.EncodeCertify(unsigned.Number, s.Certify(unsigned)))
 
-	bundle := s.Bundle(seal, receipt.Index, "")
+	bundle := s.Bundle(unsigned, receipt.Index, "")
 	if _, replaced := changes["meta"]; !replaced {
 		bundle.Attachments = []attachment.Attachment{text}
 	}

@@ -20,7 +20,7 @@ func Parent(p *wire.ParentStatus) string {
 		anchored = p.Anchor.Size
 	}
 	text := fmt.Sprintf("%s anchored in %s as %s, %d at the root",
-		Entries(anchored), cmp.Or(p.Origin, strings.Join(p.URLs, ", ")), p.Name, p.RootSize)
+		Entries(anchored), cmp.Or(p.OriginLine, strings.Join(p.URLs, ", ")), p.Name, p.RootSize)
 	if p.Error != "" {
 		text += "; NOT ANCHORING: " + p.Error
 	}

@@ -17,9 +17,9 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// Auditor checks every invariant of the system, one [Invariant] each. It checks certificates and seals when a node
-// reports them, receipts when an agent gets them, and everything else in [Auditor.Audit]. It ignores the ledgers of
-// Byzantine regions.
+// Auditor checks every invariant of the system, one [Invariant] each. It checks certificates and checkpoints when a
+// node reports them, receipts when an agent gets them, and everything else in [Auditor.Audit]. It ignores the ledgers
+// of Byzantine regions.
 type Auditor struct {
 	// StateVersions are those that the auditor knows; nil: those of this program. Set it before the first audit.
 	StateVersions []fsm.StateVersion
@@ -49,7 +49,7 @@ type Auditor struct {
 	recent     []report.Event                      // the last ones, at most recentMax
 	alarms     map[attest.AlarmKind]map[string]int // by the region that they are about
 	raised     map[accusation]Alarm
-	sizes      map[string]int64 // of the regions' ledgers at their latest seal
+	sizes      map[string]int64 // of the regions' ledgers at their latest checkpoint
 	listener   atomic.Pointer[Listener]
 }
 
@@ -120,7 +120,7 @@ func (a *Auditor) Add(name string) *Tally {
 	return added
 }
 
-// Hooks returns the hooks through which a node reports its seals, certificates and alarms.
+// Hooks returns the hooks through which a node reports its checkpoints, certificates and alarms.
 func (a *Auditor) Hooks(watched *world.Node) node.Hooks {
 	// A copy of a voter is not part of the federation, but it may be the only one to have a certificate.
 	if watched.IsCopy() {
@@ -129,10 +129,10 @@ func (a *Auditor) Hooks(watched *world.Node) node.Hooks {
 
 	return node.Hooks{
 		Applied: func(res *fsm.Result) {
-			if res.Seal != nil {
-				a.states.compareSeal(watched, watched.Region, res.Seal)
+			if res.Checkpoint != nil {
+				a.states.compareCheckpoint(watched, watched.Region, res.Checkpoint)
 				a.mu.Lock()
-				a.sizes[watched.Region] = max(a.sizes[watched.Region], res.Seal.Size)
+				a.sizes[watched.Region] = max(a.sizes[watched.Region], res.Checkpoint.Size)
 				a.mu.Unlock()
 			}
 			a.notifyListener(watched, res, nil)

@@ -92,13 +92,13 @@ func (w *fixture) awaitCertificate(t *testing.T, index int64) {
 	}))
 }
 
-func (w *fixture) lastSeal(t *testing.T) (seal *entry.Seal) {
+func (w *fixture) lastCheckpoint(t *testing.T) (unsigned *entry.UnsignedCheckpoint) {
 	t.Helper()
 	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
-		seal, err = v.LastSeal()
+		unsigned, err = v.LastCheckpoint()
 		return err
 	}))
-	return seal
+	return unsigned
 }
 
 // reportSettlement shows the auditor an epoch that left these holdings of gpus, and records a Gini coefficient of 0.

@@ -163,24 +163,24 @@ func currentLeader(w *world.World, region string) *world.Node {
 	return nil
 }
 
-// states checks that all nodes that hold a region's ledger compute the same state at each seal. Voters report every
-// seal; read replicas and mirrors in other regions are compared in audits.
+// states checks that all nodes that hold a region's ledger compute the same state at each checkpoint. Voters report
+// every checkpoint; read replicas and mirrors in other regions are compared in audits.
 type states struct {
 	Tally
 	sealed byRegion[[]byte] // checkpoint by region and size; protected by the auditor's mutex
 }
 
-// compareSeal compares a node's seal with that of the first node.
-func (s *states) compareSeal(n *world.Node, region string, seal *entry.Seal) {
+// compareCheckpoint compares a node's checkpoint with that of the first node.
+func (s *states) compareCheckpoint(n *world.Node, region string, unsigned *entry.UnsignedCheckpoint) {
 	if n.IsByzantine() {
 		return
 	}
 
-	body := seal.Body()
+	body := unsigned.Body()
 	s.auditor.mu.Lock()
-	was, known := s.sealed[region][seal.Size]
+	was, known := s.sealed[region][unsigned.Size]
 	if !known {
-		s.sealed.put(region, seal.Size, body)
+		s.sealed.put(region, unsigned.Size, body)
 	}
 	s.auditor.mu.Unlock()
 	if !known {
@@ -190,23 +190,23 @@ func (s *states) compareSeal(n *world.Node, region string, seal *entry.Seal) {
 	s.checks.Add(1)
 	if !bytes.Equal(was, body) {
 		s.Violatedf("%s has %q at checkpoint %d of %s, but another node has %q",
-			n.Name(), body, seal.Number, region, was)
+			n.Name(), body, unsigned.Number, region, was)
 	}
 }
 
-// audit compares the latest seal in every ledger.
+// audit compares the latest checkpoint in every ledger.
 func (s *states) audit() error {
 	return s.auditor.eachRegion(func(region string) error {
 		if s.auditor.world.IsByzantine(region) {
 			return nil
 		}
 		return s.auditor.world.EachLedger(region, func(n *world.Node, v *fsm.View) error {
-			seal, err := v.LastSeal()
+			unsigned, err := v.LastCheckpoint()
 			if errors.Is(err, fsm.ErrNotFound) {
 				return nil
 			}
-			if seal != nil {
-				s.compareSeal(n, region, seal)
+			if unsigned != nil {
+				s.compareCheckpoint(n, region, unsigned)
 			}
 			return err
 		})

@@ -104,25 +104,25 @@ func (r *reexecution) hasForked(m *fsm.Machine, from *fsm.View) bool {
 
 // containsCheckpoint reports whether a ledger contains a certified checkpoint.
 func (r *reexecution) containsCheckpoint(v *fsm.View, region string, size int64) bool {
-	s, err := SealFrom(v, size)
+	s, err := CheckpointFrom(v, size)
 	c, ok := r.auditor.Certificate(region, size)
 	return err == nil && ok && s.Size == size && bytes.Equal(s.Body(), c.body)
 }
 
-// SealFrom returns the first seal of at least size entries.
-func SealFrom(v *fsm.View, size int64) (*entry.Seal, error) {
-	number, err := v.SealCovering(size)
+// CheckpointFrom returns the first checkpoint of at least size entries.
+func CheckpointFrom(v *fsm.View, size int64) (*entry.UnsignedCheckpoint, error) {
+	number, err := v.CheckpointCovering(size)
 	if err != nil {
 		return nil, err
 	}
-	return v.SealAt(number)
+	return v.CheckpointAt(number)
 }
 
 // execute applies entries up to a certified size and compares the result with every certificate on the way.
 func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to int64) error {
 	r.from = from
 	for m.Size() < to {
-		s, err := SealFrom(from, m.Size()+1)
+		s, err := CheckpointFrom(from, m.Size()+1)
 		if err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(r.apply(m, region, entries), m.ApplySeal(s)); err != nil {
+		if err := errors.Join(r.apply(m, region, entries), m.ApplyCheckpoint(s)); err != nil {
 			r.Violatedf("%d entries of %s are attested, but replay rejects them: %w", to, region, err)
 			return nil
 		}
@@ -203,7 +203,7 @@ func (b *bundles) check(v *fsm.View, note []byte, c *checkpoint.Checkpoint) erro
 	if err != nil {
 		return err
 	}
-	b.verify(text, c.Origin, b.auditor.world.DocumentOf(note))
+	b.verify(text, c.OriginLine, b.auditor.world.DocumentOf(note))
 	return nil
 }
 

@@ -59,7 +59,7 @@ func TestMemo_VerifiesForgedStatements(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	doc := reparseDocument(t, fed.Document)
 	c := &checkpoint.Checkpoint{
-		Origin:         checkpoint.Origin(doc.Name, "a"),
+		OriginLine:     checkpoint.OriginLine(doc.Name, "a"),
 		Size:           7,
 		Document:       doc.Version,
 		DocumentDigest: doc.Digest(),

@@ -34,7 +34,7 @@ type ledgerKey struct {
 	isReadReplica bool     // the state of a read replica, which also records certificates
 }
 
-// snapshotKey identifies a snapshot by hashes of its input: entries, seals and documents in their order, and
+// snapshotKey identifies a snapshot by hashes of its input: entries, checkpoints and documents in their order, and
 // certificates in theirs. Certificates do not affect the rest, so it does not matter between which entries they
 // arrived.
 type snapshotKey struct{ fed, certified fingerprint }
@@ -273,17 +273,17 @@ func (c *sharedMirror) apply(parsed []*entry.Entry, entries [][]byte) (err error
 	return err
 }
 
-func (c *sharedMirror) ApplySeal(seal *entry.Seal) (err error) {
+func (c *sharedMirror) ApplyCheckpoint(unsigned *entry.UnsignedCheckpoint) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.mount.check(); err != nil {
 		return err
 	}
 
-	input := binary.BigEndian.AppendUint64(seal.Body(), uint64(seal.Number)) //nolint:gosec // never negative
+	input := binary.BigEndian.AppendUint64(unsigned.Body(), uint64(unsigned.Number)) //nolint:gosec // never negative
 	key := c.ledger.memo.extend(c.at.key.fed, "seal", input)
-	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoSeal, func(m *fsm.Machine) error {
-		return m.ApplySeal(seal)
+	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoUnsigned, func(m *fsm.Machine) error {
+		return m.ApplyCheckpoint(unsigned)
 	})
 	return err
 }

@@ -18,19 +18,19 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// testLedger is the ledger of a region: entries, and the seal after each one, if any.
+// testLedger is the ledger of a region: entries, and the checkpoint after each one, if any.
 type testLedger struct {
-	entries [][]byte
-	seals   map[int]*entry.Seal
+	entries     [][]byte
+	checkpoints map[int]*entry.UnsignedCheckpoint
 }
 
-// feed applies a line's entries and seals up to a size, in batches of random length.
+// feed applies a line's entries and checkpoints up to a size, in batches of random length.
 func (l *testLedger) feed(random *rand.Rand, c follow.Replica, to int) error {
 	for int(c.Size()) < to {
 		from := int(c.Size())
 		end := min(to, from+1+random.IntN(4))
 		for k := from + 1; k < end; k++ {
-			if l.seals[k] != nil {
+			if l.checkpoints[k] != nil {
 				end = k
 			}
 		}
@@ -42,8 +42,8 @@ func (l *testLedger) feed(random *rand.Rand, c follow.Replica, to int) error {
 		if err := c.ApplyParsed(list, l.entries[from:end]); err != nil {
 			return err
 		}
-		if s := l.seals[end]; s != nil {
-			if err := c.ApplySeal(s); err != nil {
+		if s := l.checkpoints[end]; s != nil {
+			if err := c.ApplyCheckpoint(s); err != nil {
 				return err
 			}
 		}
@@ -68,11 +68,11 @@ func newTestLedger(t *testing.T, fed *fsmtest.Federation, who string, proofs int
 		return res[0]
 	}
 
-	l := &testLedger{seals: map[int]*entry.Seal{}}
+	l := &testLedger{checkpoints: map[int]*entry.UnsignedCheckpoint{}}
 	seal := func() {
-		if s := apply(fsm.EncodeSeal()).Seal; s != nil {
-			l.seals[int(s.Size)] = s
-			if body := s.Body(); body != nil { // certify seals, because later seals wait for it
+		if s := apply(fsm.EncodeSeal()).Checkpoint; s != nil {
+			l.checkpoints[int(s.Size)] = s
+			if body := s.Body(); body != nil { // certify checkpoints, because later checkpoints wait for it
 				apply(fsm.EncodeCertify(s.Number, append(body, '\n')))
 			}
 		}
@@ -149,7 +149,7 @@ func wantSameState(t *testing.T, one, other follow.MirrorReplica) {
 			t.Fatal(err)
 		}
 
-		s, err := v.SealAt(v.Seals() - 1)
+		s, err := v.CheckpointAt(v.CheckpointCount() - 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -260,8 +260,8 @@ func TestSharedState_MatchesUnsharedReadReplica(t *testing.T) {
 	}
 
 	certified := 0
-	for _, at := range slices.Sorted(maps.Keys(l.seals)) {
-		note, err := checkpoint.Sign(l.seals[at].Checkpoint(), fed.LogKeys["a"]) // the caller of Certify has verified it
+	for _, at := range slices.Sorted(maps.Keys(l.checkpoints)) {
+		note, err := checkpoint.Sign(l.checkpoints[at].Checkpoint(), fed.LogKeys["a"]) // the caller of Certify has verified it
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -308,10 +308,10 @@ func TestSharedState_MatchesUnsharedReadReplica(t *testing.T) {
 
 	for _, s := range all[1:] {
 		got, err := s.ProveCertified("s1")
-		if errors.Is(err, fsm.ErrNoSeal) {
+		if errors.Is(err, fsm.ErrNoCheckpoint) {
 			continue // the shared machine was at another snapshot in the meantime, so this read replica is like a node that has just started
 		}
-		if err != nil || got.Seal.State != want.Seal.State {
+		if err != nil || got.Checkpoint.State != want.Checkpoint.State {
 			t.Fatalf("another proof: %v", err)
 		}
 	}
@@ -324,8 +324,9 @@ func TestSharedState_MatchesUnsharedReadReplica(t *testing.T) {
 	}
 }
 
-// TestSharedMirror_RejectsForgedHistories feeds forged entries and seals to a mirror. It must refuse everything that a
-// mirror without a memo refuses, whatever the other mirrors have executed. Its own entries must not reach the others.
+// TestSharedMirror_RejectsForgedHistories feeds forged entries and checkpoints to a mirror. It must refuse everything
+// that a mirror without a memo refuses, whatever the other mirrors have executed. Its own entries must not reach the
+// others.
 func TestSharedMirror_RejectsForgedHistories(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
 	fed.Document = reparseDocument(t, fed.Document)
@@ -375,7 +376,7 @@ func TestSharedMirror_RejectsForgedHistories(t *testing.T) {
 			}
 		}
 
-		if s := l.seals[to]; s != nil {
+		if s := l.checkpoints[to]; s != nil {
 			for k := range 4 {
 				lie := *s
 				switch k {
@@ -389,7 +390,7 @@ func TestSharedMirror_RejectsForgedHistories(t *testing.T) {
 					lie.Document++
 				}
 
-				if shown.ApplySeal(&lie) == nil || plain.ApplySeal(&lie) == nil {
+				if shown.ApplyCheckpoint(&lie) == nil || plain.ApplyCheckpoint(&lie) == nil {
 					t.Fatalf("seal %+v was taken for %+v", lie, s)
 				}
 
@@ -397,7 +398,7 @@ func TestSharedMirror_RejectsForgedHistories(t *testing.T) {
 			}
 
 			for _, c := range []follow.MirrorReplica{shown, plain} {
-				if err := c.ApplySeal(s); err != nil {
+				if err := c.ApplyCheckpoint(s); err != nil {
 					t.Fatal(err)
 				}
 			}

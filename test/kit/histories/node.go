@@ -29,7 +29,7 @@ type Node struct {
 	View *fsm.View
 
 	t         testing.TB
-	seal      *entry.Seal
+	unsigned  *entry.UnsignedCheckpoint
 	note      []byte
 	documents []entry.Adoption // as in a bundle
 }
@@ -43,9 +43,9 @@ func record(t testing.TB, versions ...*fsmtest.Federation) *Node {
 		node.documents = append(node.documents, adopt(region, next))
 	}
 
-	node.seal = region.Seal()
-	node.note = region.Certify(node.seal)
-	region.Apply(fsm.EncodeCertify(node.seal.Number, node.note))
+	node.unsigned = region.Seal()
+	node.note = region.Certify(node.unsigned)
+	region.Apply(fsm.EncodeCertify(node.unsigned.Number, node.note))
 
 	node.Last = region.Machine.ActiveDocument()
 	node.View = region.View()
@@ -96,7 +96,7 @@ func (n *Node) signedBy(keys *fsmtest.Federation, signatures int) *Node {
 	forged := *n
 	forged.note = checkpoint.OriginNote(n.note)
 
-	lines := testregion.Cosign(n.t, keys, n.seal.Checkpoint())
+	lines := testregion.Cosign(n.t, keys, n.unsigned.Checkpoint())
 	for _, name := range keys.Document.RegionNames()[1:signatures] {
 		forged.note = append(forged.note, lines[name]...)
 	}
@@ -112,7 +112,7 @@ func (n *Node) must(err error) {
 
 // Bundle returns the bundle of the last entry.
 func (n *Node) Bundle() []byte {
-	entry, err := n.View.IncludedEntry(n.seal.Size-1, n.seal.Size)
+	entry, err := n.View.IncludedEntry(n.unsigned.Size-1, n.unsigned.Size)
 	n.must(err)
 
 	text, err := (&certificate.Bundle{Certificate: n.note, Entry: entry, Documents: n.documents}).Marshal()

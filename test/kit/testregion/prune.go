@@ -21,7 +21,7 @@ func NewShortHistory(t testing.TB, name string) *Region {
 }
 
 // CertifyNextDay leaps to the next day, opens sessions, and certifies them. The region is one of [NewShortHistory].
-func (r *Region) CertifyNextDay(sessions int) *entry.Seal {
+func (r *Region) CertifyNextDay(sessions int) *entry.UnsignedCheckpoint {
 	r.t.Helper()
 	r.Now += fsmtest.DayMillis
 	agent := r.Fed.Agent("daily", r.Now)
@@ -30,13 +30,13 @@ func (r *Region) CertifyNextDay(sessions int) *entry.Seal {
 		r.Accept(agent.Sign(action.SessionOpen, map[string]any{"region": r.Name, "session": id}, ""))
 	}
 
-	seal := r.Seal()
-	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
-	return seal
+	unsigned := r.Seal()
+	r.Apply(fsm.EncodeCertify(unsigned.Number, r.Certify(unsigned)))
+	return unsigned
 }
 
-// PruneAllHashes lets days pass, and prunes even the hashes of all present entries. It returns the latest seal.
-func (r *Region) PruneAllHashes() (newest *entry.Seal) {
+// PruneAllHashes lets days pass, and prunes even the hashes of all present entries. It returns the latest checkpoint.
+func (r *Region) PruneAllHashes() (newest *entry.UnsignedCheckpoint) {
 	r.t.Helper()
 	size := r.Machine.Size()
 	r.CertifyNextDay(ledger.TileWidth)

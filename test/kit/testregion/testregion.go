@@ -101,14 +101,14 @@ func (r *Region) Session(agent, id string) (*fsmtest.Sender, fsm.Receipt) {
 	return a, r.Accept(a.Sign(action.SessionTransition, fsmtest.Transition(id, "active"), opened.Head))
 }
 
-// Seal seals the ledger. The test fails if nothing was appended since the last seal.
-func (r *Region) Seal() *entry.Seal {
+// Seal seals the ledger. The test fails if nothing was appended since the last checkpoint.
+func (r *Region) Seal() *entry.UnsignedCheckpoint {
 	r.t.Helper()
-	seal := r.Apply(fsm.EncodeSeal()).Seal
-	if seal == nil {
+	unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
+	if unsigned == nil {
 		r.t.Fatal("nothing was sealed")
 	}
-	return seal
+	return unsigned
 }
 
 // View returns a view of the current state.
@@ -120,10 +120,10 @@ func (r *Region) View() *fsm.View {
 	return v
 }
 
-// Certify returns the certificate of a seal.
-func (r *Region) Certify(seal *entry.Seal) []byte {
+// Certify returns the certificate of a checkpoint.
+func (r *Region) Certify(unsigned *entry.UnsignedCheckpoint) []byte {
 	r.t.Helper()
-	return Certify(r.t, r.Fed, seal.Checkpoint())
+	return Certify(r.t, r.Fed, unsigned.Checkpoint())
 }
 
 // Certify returns the certificate of a checkpoint, signed by its region and the others.
@@ -146,7 +146,7 @@ func Cosign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) map
 			continue
 		}
 
-		withGeneration := strings.TrimPrefix(fed.Document.Origin(name), fed.Document.Name+"/")
+		withGeneration := strings.TrimPrefix(fed.Document.OriginLine(name), fed.Document.Name+"/")
 		line, err := certificate.Cosign(c.Body(), withGeneration, fed.Cosign[name], CosignSeconds)
 		must(t, err)
 		lines[name] = line
@@ -157,9 +157,9 @@ func Cosign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) map
 
 // Bundle returns the bundle of an entry. With a session, it returns the bundle of the last sealed entry that changed
 // the session, with the session's state.
-func (r *Region) Bundle(seal *entry.Seal, index int64, session string) *certificate.Bundle {
+func (r *Region) Bundle(unsigned *entry.UnsignedCheckpoint, index int64, session string) *certificate.Bundle {
 	r.t.Helper()
-	b := &certificate.Bundle{Certificate: r.Certify(seal)}
+	b := &certificate.Bundle{Certificate: r.Certify(unsigned)}
 	var err error
 	if session != "" {
 		b.State, err = r.Machine.ProveSealed(session)
@@ -167,7 +167,7 @@ func (r *Region) Bundle(seal *entry.Seal, index int64, session string) *certific
 		index = b.State.Index
 	}
 
-	b.Entry, err = r.View().IncludedEntry(index, seal.Size)
+	b.Entry, err = r.View().IncludedEntry(index, unsigned.Size)
 	must(r.t, err)
 	return b
 }

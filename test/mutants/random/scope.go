@@ -21,7 +21,7 @@ func guarantees() []guarantee {
 			protocol/entry/adoption protocol/certificate/certificate protocol/certificate/client
 			protocol/certificate/verified`},
 		{"locks", `fsm/attestation/lock fsm/attestation/vote fsm/attestation/evidence fsm/attestation/confirm
-			fsm/attestation/handover fsm/attestation/certificate fsm/attestation/check fsm/seal_certificates
+			fsm/attestation/handover fsm/attestation/certificate fsm/attestation/check fsm/checkpoint_certificates
 			fsm/treehead protocol/checkpoint/treehead consensus/amend/locks
 			consensus/attest/vote`},
 		{"replay protection", `fsm/gate_replay pci/gates`},

@@ -63,29 +63,29 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	}
 
 	result := struct {
-		Home     string `json:"home"`
-		Entries  int64  `json:"entries"`
-		From     int64  `json:"reexecuted_from"`
-		Sessions int64  `json:"sessions"`
-		Agents   int64  `json:"agents"`
-		Seals    int64  `json:"seals"`
-		Applied  uint64 `json:"applied_index"`
-		Root     string `json:"root"`
-		State    string `json:"state"`
+		Home        string `json:"home"`
+		Entries     int64  `json:"entries"`
+		From        int64  `json:"reexecuted_from"`
+		Sessions    int64  `json:"sessions"`
+		Agents      int64  `json:"agents"`
+		Checkpoints int64  `json:"seals"`
+		Applied     uint64 `json:"applied_index"`
+		Root        string `json:"root"`
+		State       string `json:"state"`
 
 		Restart       *verify.Restart     `json:"restart,omitempty"`
 		MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
 	}{
-		Home:     opts.dataDir,
-		Entries:  report.Entries,
-		From:     report.From,
-		Sessions: report.Sessions,
-		Agents:   report.Agents,
-		Seals:    report.Seals,
-		Applied:  report.Applied,
-		Root:     hex.EncodeToString(report.Root[:]),
-		State:    hex.EncodeToString(report.State[:]),
-		Restart:  verify.LastRestart(report.Document),
+		Home:        opts.dataDir,
+		Entries:     report.Entries,
+		From:        report.From,
+		Sessions:    report.Sessions,
+		Agents:      report.Agents,
+		Checkpoints: report.Checkpoints,
+		Applied:     report.Applied,
+		Root:        hex.EncodeToString(report.Root[:]),
+		State:       hex.EncodeToString(report.State[:]),
+		Restart:     verify.LastRestart(report.Document),
 
 		MissingInputs: report.MissingInputs,
 	}
@@ -112,5 +112,5 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		"ledger and state of %s are correct: %s replayed, %s, %s, %s\nroot   %s\nstate  %s\n%s",
 		checked, describe.Entries(report.Entries-report.From),
 		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"),
-		format.Count(report.Seals, "checkpoint", "checkpoints"), result.Root, result.State, restart)
+		format.Count(report.Checkpoints, "checkpoint", "checkpoints"), result.Root, result.State, restart)
 }

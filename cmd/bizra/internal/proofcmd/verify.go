@@ -283,7 +283,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 
 	for i, l := range found.Path {
 		report.Checkpoint = trust.NewCheckpoint(l.Checkpoint, l.Cosigners)
-		report.Checkpoint.Origin = found.Path[:i+1].String() // a child can choose its origin line, but not its path
+		report.Checkpoint.OriginLine = found.Path[:i+1].String() // a child can choose its origin line, but not its path
 		if report.Valid && report.Above+len(found.Path) > 1 {
 			report.Path = append(report.Path, level{*report.Checkpoint, found.Path.Proves(i)})
 		}
@@ -342,7 +342,7 @@ func (v verifyReport) writeSummary(w io.Writer) {
 		says = "VALID ONLY UNDER EARLIER KEYS,"
 	}
 	if len(v.Path) > 1 {
-		says += " as an entry of " + v.Checkpoint.Origin
+		says += " as an entry of " + v.Checkpoint.OriginLine
 	}
 
 	fmt.Fprintf(w, "%s under federation document %s, version %d, digest %s\n",
@@ -417,6 +417,6 @@ func (v verifyReport) writeDetails(w io.Writer) {
 	}
 
 	for _, l := range v.Path {
-		fmt.Fprintf(w, "path: %s\n  %s\n", l.Origin, l.Proves)
+		fmt.Fprintf(w, "path: %s\n  %s\n", l.OriginLine, l.Proves)
 	}
 }

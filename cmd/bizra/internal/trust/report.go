@@ -54,7 +54,7 @@ func (s Summary) WriteText(w io.Writer) {
 
 // Checkpoint is a checkpoint that a quorum has signed.
 type Checkpoint struct {
-	Origin     string   `json:"origin"`
+	OriginLine string   `json:"origin"`
 	Size       int64    `json:"size"`
 	Root       string   `json:"root"`
 	State      string   `json:"state"`
@@ -65,7 +65,7 @@ type Checkpoint struct {
 // NewCheckpoint returns a checkpoint in the form of the output of --json.
 func NewCheckpoint(c *checkpoint.Checkpoint, cosigners []string) *Checkpoint {
 	return &Checkpoint{
-		Origin:     c.Origin,
+		OriginLine: c.OriginLine,
 		Size:       c.Size,
 		Root:       hex.EncodeToString(c.Root[:]),
 		State:      hex.EncodeToString(c.State[:]),

@@ -41,7 +41,7 @@ type Record struct {
 	Region          string `json:"region"`
 	Role            string `json:"role"`
 	OperatorKeyFile string `json:"operator_key_file,omitempty"` // if the key is outside the context
-	Origin          string `json:"origin"`                      // hash of the invitation
+	InvitationHash  string `json:"origin"`                      // hash of the invitation
 }
 
 // Context is a login to one region.
@@ -239,7 +239,7 @@ func (c *Context) withLock(change func() error) error {
 
 // WasCreatedWith reports whether the context was created with the given [Request.Invitation].
 func (c *Context) WasCreatedWith(invitation string) bool {
-	return c.Origin == hashInvitation(invitation)
+	return c.InvitationHash == hashInvitation(invitation)
 }
 
 func hashInvitation(invitation string) string {

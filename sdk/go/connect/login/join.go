@@ -164,7 +164,7 @@ func (c *Context) Move(ctx context.Context, addresses []string, version string) 
 
 // isOtherGeneration reports whether a restore of the region separates two documents.
 func isOtherGeneration(pinned, shown *federation.Document, region string) bool {
-	if shown.Origin(region) != pinned.Origin(region) {
+	if shown.OriginLine(region) != pinned.OriginLine(region) {
 		return true
 	}
 

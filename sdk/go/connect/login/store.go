@@ -231,11 +231,11 @@ func (s Store) Begin(req Request) (*Context, error) {
 	}
 
 	c := &Context{Name: name, store: s, Record: Record{
-		Version:    recordVersion,
-		Federation: req.Federation,
-		Region:     req.Region,
-		Role:       req.Role,
-		Origin:     origin,
+		Version:        recordVersion,
+		Federation:     req.Federation,
+		Region:         req.Region,
+		Role:           req.Role,
+		InvitationHash: origin,
 	}}
 	err := c.create(req)
 	if errors.Is(err, fs.ErrExist) { // another process was faster
@@ -250,7 +250,7 @@ func (s Store) Begin(req Request) (*Context, error) {
 // resume opens an existing context. It returns [ErrExists] if that was created with another invitation.
 func (s Store) resume(name, origin string) (*Context, error) {
 	c, err := s.Open(name)
-	if err == nil && c.Origin != origin {
+	if err == nil && c.InvitationHash != origin {
 		return nil, fmt.Errorf("context %s %w: choose a different name with --context NAME. "+
 			"If you no longer need the old login and its keys, delete them with `bizra login --remove %[1]s`",
 			name, ErrExists)

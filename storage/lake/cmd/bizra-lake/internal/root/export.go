@@ -23,7 +23,7 @@ func (c *command) export(ctx context.Context, location string) error {
 			fmt.Fprintf(c.errOut, "bizra-lake: export failed; retrying in %v: %v\n", c.every, err)
 		} else if first || r.New > 0 {
 			fmt.Fprintf(c.out, "%s: %d entries (%d new), up to %s\n",
-				r.Origin, r.Entries, r.New, r.LogTime.Format(time.RFC3339))
+				r.OriginLine, r.Entries, r.New, r.LogTime.Format(time.RFC3339))
 		}
 
 		if err != nil || !first {

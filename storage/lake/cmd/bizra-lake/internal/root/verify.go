@@ -35,7 +35,7 @@ func (c *command) verify(ctx context.Context, location string) error {
 		}
 		fmt.Fprintf(c.out,
 			"%s: valid: %d entries, root %s\nThe table is complete only up to its certificate, dated %s. %s\n",
-			r.Origin, r.Entries, r.Root, r.LogTime.Format(time.RFC3339), newer)
+			r.OriginLine, r.Entries, r.Root, r.LogTime.Format(time.RFC3339), newer)
 	}
 
 	return failed

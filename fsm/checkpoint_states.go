@@ -12,7 +12,7 @@ import (
 )
 
 // sealedViewsMax is the number of sealed states that are kept: the latest certified one, and the latest others.
-const sealedViewsMax = UncertifiedSealsMax + 1
+const sealedViewsMax = UncertifiedCheckpointsMax + 1
 
 // sealedStates keeps views of the state at recent checkpoints, so that a session can be proved at a checkpoint after
 // the state has moved on. A certificate may still arrive for a checkpoint that has been replaced, so several are kept.
@@ -26,7 +26,7 @@ type sealedStates struct {
 // sealedView is a reference-counted view of the state at a checkpoint. It is closed when the last reference is
 // released.
 type sealedView struct {
-	seal     *entry.Seal
+	unsigned *entry.UnsignedCheckpoint
 	view     *View
 	refs     int                          // 1 for sealedStates, plus 1 per reader; guarded by sealedStates.mu
 	activity func() (*activityMap, error) // loads the activity map and its tree, once
@@ -35,14 +35,14 @@ type sealedView struct {
 // add takes ownership of v, the view of the state at a checkpoint, and evicts views that are no longer needed. The
 // views serve Merkle proofs of sessions, for which the activity map, the bitmap of each session's latest entry, is
 // loaded on first use.
-func (s *sealedStates) add(v *View, seal *entry.Seal) error {
+func (s *sealedStates) add(v *View, unsigned *entry.UnsignedCheckpoint) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	s.views = append(s.views, &sealedView{
-		seal: seal,
-		view: v,
-		refs: 1,
+		unsigned: unsigned,
+		view:     v,
+		refs:     1,
 		activity: sync.OnceValues(func() (*activityMap, error) {
 			a, err := loadActivityMap(v.snap, v.Horizon())
 			if err == nil {
@@ -69,7 +69,7 @@ func (s *sealedStates) setCertified(count int64) error {
 // certified. If there are still too many, it releases the oldest uncertified ones. The caller must hold mu.
 func (s *sealedStates) evictObsolete() (err error) {
 	s.views = slices.DeleteFunc(s.views, func(v *sealedView) bool {
-		obsolete := v.seal.Number < s.certifiedCount-1
+		obsolete := v.unsigned.Number < s.certifiedCount-1
 		if obsolete {
 			err = errors.Join(err, s.release(v))
 		}
@@ -79,7 +79,7 @@ func (s *sealedStates) evictObsolete() (err error) {
 	for len(s.views) > sealedViewsMax {
 		// Keep the view at the latest certified checkpoint, which comes first if there is one.
 		oldest := 0
-		if s.views[0].seal.Number < s.certifiedCount {
+		if s.views[0].unsigned.Number < s.certifiedCount {
 			oldest = 1
 		}
 		err = errors.Join(err, s.release(s.views[oldest]))
@@ -98,14 +98,16 @@ func (s *sealedStates) release(v *sealedView) error {
 	return v.view.Close()
 }
 
-// acquire returns a reference to the retained view of the state at the latest checkpoint that matches, or [ErrNoSeal].
-// It calls match with mu held. The caller must call done to release the view.
-func (s *sealedStates) acquire(match func(*entry.Seal) bool) (v *sealedView, done func() error, err error) {
+// acquire returns a reference to the retained view of the state at the latest checkpoint that matches, or
+// [ErrNoCheckpoint]. It calls match with mu held. The caller must call done to release the view.
+func (s *sealedStates) acquire(
+	match func(*entry.UnsignedCheckpoint) bool,
+) (v *sealedView, done func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	for _, v := range slices.Backward(s.views) {
-		if match(v.seal) {
+		if match(v.unsigned) {
 			v.refs++
 			s.readers.Add(1)
 			return v, func() error {
@@ -117,7 +119,7 @@ func (s *sealedStates) acquire(match func(*entry.Seal) bool) (v *sealedView, don
 		}
 	}
 
-	return nil, nil, ErrNoSeal
+	return nil, nil, ErrNoCheckpoint
 }
 
 // close releases every view and waits for the readers.
@@ -135,7 +137,7 @@ func (s *sealedStates) close() error {
 
 // retainSealedState keeps a view of the current state, so that the state of a session at a checkpoint can be proved
 // after later commits. The checkpoint must have just been committed.
-func (m *Machine) retainSealedState(seal *entry.Seal) error {
+func (m *Machine) retainSealedState(unsigned *entry.UnsignedCheckpoint) error {
 	v, err := m.View()
 	if err != nil {
 		return err
@@ -144,7 +146,7 @@ func (m *Machine) retainSealedState(seal *entry.Seal) error {
 	// On an idle node this view stays open indefinitely, so let pruning delete old records under it and free disk
 	// space. It needs only the records of unexpired sessions.
 	v.snap.AllowCuts()
-	return m.sealedStates.add(v, seal)
+	return m.sealedStates.add(v, unsigned)
 }
 
 // publishCertified runs after a commit. If that commit recorded a new certificate, it releases the retained views of
@@ -161,13 +163,13 @@ func (m *Machine) publishCertified() error {
 // restoreSealedState initializes m.sealedStates, the views of the state at recent checkpoints, at startup. Views do not
 // survive a restart, so it can retain the state at the latest checkpoint only if no entries were appended since.
 func (m *Machine) restoreSealedState() error {
-	certified, err := m.attestationView(m.st).CertifiedSealCount()
+	certified, err := m.attestationView(m.st).CertifiedCheckpointCount()
 	if err != nil {
 		return err
 	}
 
 	m.sealedStates.certifiedCount = certified
-	last, err := loadSeal(m.st, m.meta.SealCount-1)
+	last, err := loadCheckpoint(m.st, m.meta.CheckpointCount-1)
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
@@ -180,22 +182,24 @@ func (m *Machine) restoreSealedState() error {
 	return m.retainSealedState(last)
 }
 
-// ErrNoSeal is returned if this replica does not have the state at the latest checkpoint, or at the latest certified
-// one. A replica that has just started can lack it until the next checkpoint.
-var ErrNoSeal = errors.New("this node cannot prove a session yet because no checkpoint has been created or certified " +
-	"since it started; try again after the next checkpoint")
+// ErrNoCheckpoint is returned if this replica does not have the state at the latest checkpoint, or at the latest
+// certified one. A replica that has just started can lack it until the next checkpoint.
+var ErrNoCheckpoint = errors.New("this node cannot prove a session yet because no checkpoint has been created " +
+	"or certified since it started; try again after the next checkpoint")
 
 // ProveSealed returns a Merkle proof of a session's state at the latest checkpoint. It returns [ErrNotFound] if there
-// was no such session, and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
+// was no such session, and [ErrNoCheckpoint] if this replica does not have that state. Any goroutine may call it.
 func (m *Machine) ProveSealed(sessionID string) (*entry.SessionProof, error) {
-	return m.proveSession(sessionID, func(*entry.Seal) bool { return true })
+	return m.proveSession(sessionID, func(*entry.UnsignedCheckpoint) bool { return true })
 }
 
 // ProveCertified is like [Machine.ProveSealed], but proves the session's state at the latest checkpoint that a quorum
 // of regions has signed. [View.Certificate] returns the signatures.
 func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) {
 	// A certificate covers earlier entries too, but it certifies only the state at its own checkpoint.
-	return m.proveSession(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealedStates.certifiedCount-1 })
+	return m.proveSession(sessionID, func(s *entry.UnsignedCheckpoint) bool {
+		return s.Number == m.sealedStates.certifiedCount-1
+	})
 }
 
 // proveSession proves the state of a session at the latest checkpoint that matches. It calls match with
@@ -203,14 +207,16 @@ func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) 
 //
 // The session's latest entry contains the hash of its record. To show that this entry is the latest, the proof has the
 // Merkle path of its bit in the activity map, a bitmap that marks the latest entry of each session.
-func (m *Machine) proveSession(sessionID string, match func(*entry.Seal) bool) (proof *entry.SessionProof, err error) {
+func (m *Machine) proveSession(
+	sessionID string, match func(*entry.UnsignedCheckpoint) bool,
+) (proof *entry.SessionProof, err error) {
 	sealed, done, err := m.sealedStates.acquire(match)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, done()) }()
 
-	proof = &entry.SessionProof{Seal: *sealed.seal}
+	proof = &entry.SessionProof{Checkpoint: *sealed.unsigned}
 	if _, proof.Index, err = sealed.view.lookupSession(sessionID); err != nil {
 		return nil, err
 	}

@@ -31,14 +31,14 @@ import (
 type fakeReplica struct {
 	id           peer.ID
 	region       *fakeRegion
-	seals        *Seals
+	unsigned     *CheckpointComparer
 	mu           sync.Mutex
-	applied      []*entry.Seal
+	applied      []*entry.UnsignedCheckpoint
 	down         bool
 	divergence   *Divergence
 	requestCount int
 
-	firstSeal int64
+	firstCheckpoint int64
 }
 
 // fakeRegion is a region in virtual time.
@@ -66,8 +66,8 @@ func (r *fakeRegion) startComparing() {
 }
 
 func (x *fakeReplica) startComparing() {
-	x.seals = NewSeals(SealsConfig{
-		Self: x.id, Voters: func() []peer.ID { return x.region.voters }, Read: x.read, GetSeals: x.requestSeals,
+	x.unsigned = NewCheckpointComparer(ComparerConfig{
+		Self: x.id, Voters: func() []peer.ID { return x.region.voters }, Read: x.read, GetCheckpoints: x.requestCheckpoints,
 		OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler), OnDiverged: func(d *Divergence) {
 			x.mu.Lock()
 			defer x.mu.Unlock()
@@ -78,32 +78,32 @@ func (x *fakeReplica) startComparing() {
 
 func (r *fakeRegion) close() {
 	for _, x := range r.all {
-		if x.seals != nil {
-			x.seals.Close()
+		if x.unsigned != nil {
+			x.unsigned.Close()
 		}
 	}
 }
 
-// applySeal applies a checkpoint on a replica. content determines the checkpoint's root.
-func (x *fakeReplica) applySeal(content string) {
+// applyCheckpoint applies a checkpoint on a replica. content determines the checkpoint's root.
+func (x *fakeReplica) applyCheckpoint(content string) {
 	x.mu.Lock()
 	number := int64(len(x.applied))
-	x.applied = append(x.applied, &entry.Seal{
-		Number: number,
-		Origin: "test/a",
-		Size:   10 * (number + 1),
-		Root:   sha256.Sum256([]byte(content)),
+	x.applied = append(x.applied, &entry.UnsignedCheckpoint{
+		Number:     number,
+		OriginLine: "test/a",
+		Size:       10 * (number + 1),
+		Root:       sha256.Sum256([]byte(content)),
 	})
 	x.mu.Unlock()
-	if x.seals != nil {
-		x.seals.Sealed()
+	if x.unsigned != nil {
+		x.unsigned.Sealed()
 	}
 }
 
 func (r *fakeRegion) sealAll(content string) {
 	for _, x := range r.all {
 		if !x.isDown() {
-			x.applySeal(content)
+			x.applyCheckpoint(content)
 		}
 	}
 }
@@ -114,25 +114,25 @@ func (x *fakeReplica) isDown() bool {
 	return x.down
 }
 
-func (x *fakeReplica) Seals() int64 {
+func (x *fakeReplica) CheckpointCount() int64 {
 	return int64(len(x.applied))
 }
 
-func (x *fakeReplica) SealAt(n int64) (*entry.Seal, error) {
+func (x *fakeReplica) CheckpointAt(n int64) (*entry.UnsignedCheckpoint, error) {
 	if n < 0 || n >= int64(len(x.applied)) {
 		return nil, fsm.ErrNotFound
 	}
-	if n < x.firstSeal {
+	if n < x.firstCheckpoint {
 		return nil, merkle.ErrPruned
 	}
 	return x.applied[n], nil
 }
 
-func (*fakeReplica) Withheld() int64                         { return 0 }
-func (*fakeReplica) WithheldAt(int64) (*entry.Seal, error)   { return nil, fsm.ErrNotFound }
-func (*fakeReplica) Voters() ([]registry.Voter, error)       { return nil, fsm.ErrNotFound }
-func (*fakeReplica) Entry(int64) (*entry.Entry, error)       { return nil, fsm.ErrNotFound }
-func (*fakeReplica) Document() (*federation.Document, error) { return nil, fsm.ErrNotFound }
+func (*fakeReplica) Withheld() int64                                     { return 0 }
+func (*fakeReplica) WithheldAt(int64) (*entry.UnsignedCheckpoint, error) { return nil, fsm.ErrNotFound }
+func (*fakeReplica) Voters() ([]registry.Voter, error)                   { return nil, fsm.ErrNotFound }
+func (*fakeReplica) Entry(int64) (*entry.Entry, error)                   { return nil, fsm.ErrNotFound }
+func (*fakeReplica) Document() (*federation.Document, error)             { return nil, fsm.ErrNotFound }
 func (*fakeReplica) DocumentAt(int64) (*federation.Document, error) {
 	return nil, fsm.ErrNotFound
 }
@@ -143,10 +143,10 @@ func (x *fakeReplica) read(_ context.Context, fn func(StateView) error) error {
 	return fn(x)
 }
 
-func (x *fakeReplica) requestSeals(ctx context.Context, to peer.ID, numbers []int64) ([]SealDigest, error) {
+func (x *fakeReplica) requestCheckpoints(ctx context.Context, to peer.ID, numbers []int64) ([]CheckpointDigest, error) {
 	i := slices.IndexFunc(x.region.all, func(y *fakeReplica) bool { return y.id == to })
 	y := x.region.all[i]
-	if len(numbers) > SealsPerRequestMax {
+	if len(numbers) > CheckpointsPerRequestMax {
 		x.region.t.Errorf("%d seals asked for at once", len(numbers))
 	}
 
@@ -161,11 +161,11 @@ func (x *fakeReplica) requestSeals(ctx context.Context, to peer.ID, numbers []in
 		return nil, errors.New("no answer")
 	}
 
-	return readSealDigests(y, numbers)
+	return readCheckpointDigests(y, numbers)
 }
 
-func (x *fakeReplica) agreedSeal() int64 {
-	if n, ok := x.seals.Agreed(); ok {
+func (x *fakeReplica) agreedCheckpoint() int64 {
+	if n, ok := x.unsigned.Agreed(); ok {
 		return n
 	}
 	return -1
@@ -176,14 +176,14 @@ func (r *fakeRegion) advanceClock(d time.Duration) {
 	synctest.Wait()
 }
 
-func TestSeals_AgreeOnEqualSeals(t *testing.T) {
+func TestCheckpointComparer_AgreeOnEqualCheckpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeRegion(t, 3)
 		r.startComparing()
 		defer r.close()
 
 		r.advanceClock(time.Second)
-		if _, ok := r.all[0].seals.Agreed(); ok {
+		if _, ok := r.all[0].unsigned.Agreed(); ok {
 			t.Error("agreed on a seal before there is one")
 		}
 
@@ -191,8 +191,8 @@ func TestSeals_AgreeOnEqualSeals(t *testing.T) {
 			r.sealAll(fmt.Sprint(i))
 			r.advanceClock(time.Second)
 			for j, x := range r.all {
-				if x.agreedSeal() != i || x.divergence != nil {
-					t.Fatalf("voter %d: agreed on %d of %d, stopped %v", j, x.agreedSeal(), i, x.divergence)
+				if x.agreedCheckpoint() != i || x.divergence != nil {
+					t.Fatalf("voter %d: agreed on %d of %d, stopped %v", j, x.agreedCheckpoint(), i, x.divergence)
 				}
 			}
 		}
@@ -206,7 +206,7 @@ func TestSeals_AgreeOnEqualSeals(t *testing.T) {
 }
 
 // A replica whose state differs from the majority's must stop and report the difference. The others continue.
-func TestSeals_StopDivergedReplica(t *testing.T) {
+func TestCheckpointComparer_StopDivergedReplica(t *testing.T) {
 	for _, compare := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newFakeRegion(t, 3)
@@ -218,7 +218,7 @@ func TestSeals_StopDivergedReplica(t *testing.T) {
 			r.sealAll("same")
 			r.advanceClock(time.Second)
 			for i, x := range r.all {
-				x.applySeal([]string{"right", "right", "wrong"}[i])
+				x.applyCheckpoint([]string{"right", "right", "wrong"}[i])
 			}
 
 			r.advanceClock(5 * time.Second)
@@ -231,7 +231,7 @@ func TestSeals_StopDivergedReplica(t *testing.T) {
 				return
 			}
 
-			if d == nil || d.Number != 1 || d.Own != digestOfSeal(1, r.all[2].applied[1]) || d.Majority != digestOfSeal(1, r.all[0].applied[1]) || len(d.With) != 2 {
+			if d == nil || d.Number != 1 || d.Own != digestOfCheckpoint(1, r.all[2].applied[1]) || d.Majority != digestOfCheckpoint(1, r.all[0].applied[1]) || len(d.With) != 2 {
 				t.Fatalf("divergence = %+v, want the third voter's seal 1 against that of the other two", d)
 			}
 
@@ -244,27 +244,27 @@ func TestSeals_StopDivergedReplica(t *testing.T) {
 				}
 			}
 
-			if r.all[2].agreedSeal() != 0 {
-				t.Errorf("the one that differs agrees up to %d", r.all[2].agreedSeal())
+			if r.all[2].agreedCheckpoint() != 0 {
+				t.Errorf("the one that differs agrees up to %d", r.all[2].agreedCheckpoint())
 			}
 
 			for i, x := range r.all[:2] {
-				if x.divergence != nil || x.agreedSeal() != 1 {
-					t.Errorf("voter %d: stopped %v, agreed %d", i, x.divergence, x.agreedSeal())
+				if x.divergence != nil || x.agreedCheckpoint() != 1 {
+					t.Errorf("voter %d: stopped %v, agreed %d", i, x.divergence, x.agreedCheckpoint())
 				}
 			}
 
 			r.sealAll("next")
 			r.advanceClock(5 * time.Second)
-			if r.all[0].agreedSeal() != 2 || r.all[1].agreedSeal() != 2 {
-				t.Errorf("the majority did not go on: %d, %d", r.all[0].agreedSeal(), r.all[1].agreedSeal())
+			if r.all[0].agreedCheckpoint() != 2 || r.all[1].agreedCheckpoint() != 2 {
+				t.Errorf("the majority did not go on: %d, %d", r.all[0].agreedCheckpoint(), r.all[1].agreedCheckpoint())
 			}
 		})
 	}
 }
 
 // If two replicas differ, nobody knows which one is wrong. Neither may stop, and neither may sign.
-func TestSeals_NeitherStopNorAgreeWithoutMajority(t *testing.T) {
+func TestCheckpointComparer_NeitherStopNorAgreeWithoutMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeRegion(t, 3)
 		r.startComparing()
@@ -272,13 +272,13 @@ func TestSeals_NeitherStopNorAgreeWithoutMajority(t *testing.T) {
 
 		r.all[2].down = true
 		for i, x := range r.all {
-			x.applySeal([]string{"one", "other", "one"}[i])
+			x.applyCheckpoint([]string{"one", "other", "one"}[i])
 		}
 
 		r.advanceClock(10 * time.Second)
 		for i, x := range r.all[:2] {
-			if x.divergence != nil || x.agreedSeal() != -1 {
-				t.Errorf("voter %d: stopped %v, agreed %d", i, x.divergence, x.agreedSeal())
+			if x.divergence != nil || x.agreedCheckpoint() != -1 {
+				t.Errorf("voter %d: stopped %v, agreed %d", i, x.divergence, x.agreedCheckpoint())
 			}
 		}
 
@@ -287,14 +287,14 @@ func TestSeals_NeitherStopNorAgreeWithoutMajority(t *testing.T) {
 		r.all[2].down = false
 		r.all[2].mu.Unlock()
 		r.advanceClock(10 * time.Second)
-		if r.all[1].divergence == nil || r.all[0].divergence != nil || r.all[0].agreedSeal() != 0 {
-			t.Errorf("stopped %v and %v, agreed %d", r.all[0].divergence, r.all[1].divergence, r.all[0].agreedSeal())
+		if r.all[1].divergence == nil || r.all[0].divergence != nil || r.all[0].agreedCheckpoint() != 0 {
+			t.Errorf("stopped %v and %v, agreed %d", r.all[0].divergence, r.all[1].divergence, r.all[0].agreedCheckpoint())
 		}
 	})
 }
 
 // Voters that are down must not delay the others, and must not be asked too often.
-func TestSeals_TolerateMinorityDown(t *testing.T) {
+func TestCheckpointComparer_TolerateMinorityDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeRegion(t, 5)
 		r.startComparing()
@@ -307,8 +307,8 @@ func TestSeals_TolerateMinorityDown(t *testing.T) {
 		}
 
 		for i, x := range r.all[:3] {
-			if x.agreedSeal() != 29 {
-				t.Errorf("voter %d agreed up to %d", i, x.agreedSeal())
+			if x.agreedCheckpoint() != 29 {
+				t.Errorf("voter %d agreed up to %d", i, x.agreedCheckpoint())
 			}
 		}
 
@@ -322,14 +322,14 @@ func TestSeals_TolerateMinorityDown(t *testing.T) {
 		r.all[2].mu.Unlock()
 		r.sealAll("alone")
 		r.advanceClock(10 * time.Second)
-		if r.all[0].agreedSeal() != 29 {
-			t.Errorf("agreed on %d with 2 of 5", r.all[0].agreedSeal())
+		if r.all[0].agreedCheckpoint() != 29 {
+			t.Errorf("agreed on %d with 2 of 5", r.all[0].agreedCheckpoint())
 		}
 	})
 }
 
 // A replica that returns far behind the latest checkpoints is compared while it catches up.
-func TestSeals_CompareLaggingReplica(t *testing.T) {
+func TestCheckpointComparer_CompareLaggingReplica(t *testing.T) {
 	for _, what := range []string{"same", "different"} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newFakeRegion(t, 3)
@@ -347,21 +347,21 @@ func TestSeals_CompareLaggingReplica(t *testing.T) {
 			r.all[2].down = false
 			r.all[2].mu.Unlock()
 			for range 50 {
-				r.all[2].applySeal(what)
+				r.all[2].applyCheckpoint(what)
 			}
 
 			r.all[2].startComparing()
 			r.advanceClock(5 * time.Second)
-			if what == "same" && (r.all[2].divergence != nil || r.all[2].agreedSeal() != 49) {
-				t.Errorf("stopped %v, agreed %d", r.all[2].divergence, r.all[2].agreedSeal())
+			if what == "same" && (r.all[2].divergence != nil || r.all[2].agreedCheckpoint() != 49) {
+				t.Errorf("stopped %v, agreed %d", r.all[2].divergence, r.all[2].agreedCheckpoint())
 			}
 			if what == "different" && (r.all[2].divergence == nil || r.all[2].divergence.Number != 49) {
 				t.Errorf("stopped %v", r.all[2].divergence)
 			}
 
 			for _, x := range r.all[:2] {
-				if len(x.seals.ownDigests) > sealsKept || len(x.seals.peerDigests) > sealsKept {
-					t.Errorf("%d and %d seals are kept, at most %d", len(x.seals.ownDigests), len(x.seals.peerDigests), sealsKept)
+				if len(x.unsigned.ownDigests) > checkpointsKept || len(x.unsigned.peerDigests) > checkpointsKept {
+					t.Errorf("%d and %d seals are kept, at most %d", len(x.unsigned.ownDigests), len(x.unsigned.peerDigests), checkpointsKept)
 				}
 			}
 		})
@@ -369,7 +369,7 @@ func TestSeals_CompareLaggingReplica(t *testing.T) {
 }
 
 // A node without a vote compares its checkpoints, but does not count.
-func TestSeals_CompareButDoNotCountNonVoter(t *testing.T) {
+func TestCheckpointComparer_CompareButDoNotCountNonVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeRegion(t, 5)
 		r.voters = r.voters[:3]
@@ -377,7 +377,7 @@ func TestSeals_CompareButDoNotCountNonVoter(t *testing.T) {
 		defer r.close()
 
 		for i, x := range r.all {
-			x.applySeal([]string{"right", "right", "wrong", "wrong", "right"}[i])
+			x.applyCheckpoint([]string{"right", "right", "wrong", "wrong", "right"}[i])
 		}
 
 		r.advanceClock(5 * time.Second)
@@ -386,29 +386,29 @@ func TestSeals_CompareButDoNotCountNonVoter(t *testing.T) {
 		}
 
 		for _, x := range r.all[3:] {
-			if n := x.agreedSeal(); n != -1 {
+			if n := x.agreedCheckpoint(); n != -1 {
 				t.Errorf("a node that does not vote agreed on %d", n)
 			}
 		}
 
-		if r.all[4].divergence != nil || r.all[0].agreedSeal() != 0 {
-			t.Errorf("stopped %v, agreed %d", r.all[4].divergence, r.all[0].agreedSeal())
+		if r.all[4].divergence != nil || r.all[0].agreedCheckpoint() != 0 {
+			t.Errorf("stopped %v, agreed %d", r.all[4].divergence, r.all[0].agreedCheckpoint())
 		}
 	})
 }
 
 // There is a majority if and only if more than half of the voters have the same digest.
-func TestSeals_RequireStrictMajority(t *testing.T) {
+func TestCheckpointComparer_RequireStrictMajority(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 7).Draw(t, "voters")
-		s := &Seals{
-			cfg:         SealsConfig{Self: "0"},
-			ownDigests:  map[int64]SealDigest{},
-			peerDigests: map[int64]map[peer.ID]SealDigest{5: {}},
+		s := &CheckpointComparer{
+			cfg:         ComparerConfig{Self: "0"},
+			ownDigests:  map[int64]CheckpointDigest{},
+			peerDigests: map[int64]map[peer.ID]CheckpointDigest{5: {}},
 		}
 
 		var voters []peer.ID
-		tally := map[SealDigest]int{}
+		tally := map[CheckpointDigest]int{}
 		for i := range n {
 			id := peer.ID(fmt.Sprint(i))
 			voters = append(voters, id)
@@ -425,12 +425,12 @@ func TestSeals_RequireStrictMajority(t *testing.T) {
 			}
 		}
 
-		s.agreedSeal.Store(-1)
+		s.agreedCheckpoint.Store(-1)
 		s.cfg.OnAgreed = func(int64) {}
 		s.cfg.Voters = func() []peer.ID { return voters }
 		s.cfg.Logger = slog.New(slog.DiscardHandler)
 		d := s.compareWithMajority()
-		var majority *SealDigest
+		var majority *CheckpointDigest
 		for sum, votes := range tally {
 			if 2*votes > n {
 				majority = &sum
@@ -440,19 +440,19 @@ func TestSeals_RequireStrictMajority(t *testing.T) {
 		if wantStop := majority != nil && *majority != s.ownDigests[5]; wantStop != (d != nil) {
 			t.Errorf("stopped %v, tally %v of %d", d, tally, n)
 		}
-		if wantAgree := majority != nil && *majority == s.ownDigests[5]; wantAgree != (s.agreedSeal.Load() == 5) {
-			t.Errorf("agreed %d, tally %v of %d", s.agreedSeal.Load(), tally, n)
+		if wantAgree := majority != nil && *majority == s.ownDigests[5]; wantAgree != (s.agreedCheckpoint.Load() == 5) {
+			t.Errorf("agreed %d, tally %v of %d", s.agreedCheckpoint.Load(), tally, n)
 		}
 	})
 }
 
 // Divergence is detected over the network, with the real state machine. One replica has applied another proof, and its
 // next checkpoint shows it.
-func TestSeals_DetectDivergedStateMachine(t *testing.T) {
+func TestCheckpointComparer_DetectDivergedStateMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		diverged := make(chan *Divergence, 3)
-		var seals []*Seals
+		var comparers []*CheckpointComparer
 		for i, n := range net.Nodes {
 			m := newMachine(t, net.Fed)
 			session := "same"
@@ -464,17 +464,17 @@ func TestSeals_DetectDivergedStateMachine(t *testing.T) {
 			m.mustSubmit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": session}, ""))
 			m.apply(t, fsm.EncodeSeal())
 			client := serveStatus(t, n, StatusConfig{Read: m.read})
-			s := NewSeals(SealsConfig{
-				Self:       n.ID(),
-				Voters:     net.VoterIDs,
-				Read:       m.read,
-				GetSeals:   client.Seals,
-				OnDiverged: func(d *Divergence) { diverged <- d },
-				OnAgreed:   func(int64) {},
-				Logger:     slog.New(slog.DiscardHandler),
+			s := NewCheckpointComparer(ComparerConfig{
+				Self:           n.ID(),
+				Voters:         net.VoterIDs,
+				Read:           m.read,
+				GetCheckpoints: client.Checkpoints,
+				OnDiverged:     func(d *Divergence) { diverged <- d },
+				OnAgreed:       func(int64) {},
+				Logger:         slog.New(slog.DiscardHandler),
 			})
 			t.Cleanup(func() { s.Close() })
-			seals = append(seals, s)
+			comparers = append(comparers, s)
 		}
 
 		select {
@@ -487,32 +487,32 @@ func TestSeals_DetectDivergedStateMachine(t *testing.T) {
 		}
 
 		check.Eventually(t, 10*time.Second, "the majority agrees", func() bool {
-			a, okA := seals[0].Agreed()
-			b, okB := seals[1].Agreed()
+			a, okA := comparers[0].Agreed()
+			b, okB := comparers[1].Agreed()
 			return okA && okB && a == 0 && b == 0
 		})
 
-		if _, ok := seals[2].Agreed(); ok || len(diverged) > 0 {
+		if _, ok := comparers[2].Agreed(); ok || len(diverged) > 0 {
 			t.Error("the one that differs agrees, or another stopped")
 		}
 	})
 }
 
-// TestSeals_AgreeAfterPruning: in a quiet region, the checkpoints that voters compare after a start reach into pruned
+// TestCheckpointComparer_AgreeAfterPruning: in a quiet region, the checkpoints that voters compare after a start reach into pruned
 // ones.
-func TestSeals_AgreeAfterPruning(t *testing.T) {
+func TestCheckpointComparer_AgreeAfterPruning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeRegion(t, 3)
 		r.sealAll("old")
 		r.sealAll("new")
 		for _, x := range r.all {
-			x.firstSeal = 1
+			x.firstCheckpoint = 1
 		}
 
 		r.startComparing()
 		defer r.close()
 		r.advanceClock(time.Second)
-		if got := r.all[0].agreedSeal(); got != 1 {
+		if got := r.all[0].agreedCheckpoint(); got != 1 {
 			t.Errorf("agreed on seal %d, want 1", got)
 		}
 	})

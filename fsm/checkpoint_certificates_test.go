@@ -15,14 +15,14 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-func TestSealBacklog_IsLimited(t *testing.T) {
+func TestCheckpointBacklog_IsLimited(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(4, 3))
-	var seals []*entry.Seal
-	for i := range fsm.UncertifiedSealsMax {
-		seals = append(seals, r.AppendAndSeal(fmt.Sprint("agent", i)))
+	var checkpoints []*entry.UnsignedCheckpoint
+	for i := range fsm.UncertifiedCheckpointsMax {
+		checkpoints = append(checkpoints, r.AppendAndSeal(fmt.Sprint("agent", i)))
 	}
 
-	for i, s := range seals {
+	for i, s := range checkpoints {
 		if s == nil || s.Number != int64(i) {
 			t.Fatalf("seal %d: %+v", i, s)
 		}
@@ -33,7 +33,7 @@ func TestSealBacklog_IsLimited(t *testing.T) {
 		t.Fatalf("with four uncertified seals, %+v was made and the ledger grew by %d", s, r.Size()-size)
 	}
 
-	r.ApplyAttestation(fsm.EncodeCertify(1, r.SignCheckpoint(seals[1])), "") // covers 0 as well
+	r.ApplyAttestation(fsm.EncodeCertify(1, r.SignCheckpoint(checkpoints[1])), "") // covers 0 as well
 	for i := range 2 {
 		if s := r.AppendAndSeal(fmt.Sprint("later", i)); s == nil || s.Number != int64(4+i) {
 			t.Fatalf("seal %d after the certificate: %+v", 4+i, s)
@@ -45,11 +45,11 @@ func TestSealBacklog_IsLimited(t *testing.T) {
 	}
 }
 
-func TestSealBacklog_AllowsOneSealAfterEachPause(t *testing.T) {
+func TestCheckpointBacklog_AllowsOneCheckpointAfterEachPause(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	r.AppendAndSeal("earlier") // under another document, so it must not lengthen the pause
 	r.Adopt(r.Fed.Next(fsmtest.Stricter))
-	for i := range fsm.UncertifiedSealsMax {
+	for i := range fsm.UncertifiedCheckpointsMax {
 		r.AppendAndSeal(fmt.Sprint("agent", i))
 	}
 
@@ -66,11 +66,11 @@ func TestSealBacklog_AllowsOneSealAfterEachPause(t *testing.T) {
 	}
 }
 
-// TestSealBacklog_ExcludesSealsOfEarlierDocuments: such checkpoints can no longer be certified. A certificate under the
+// TestCheckpointBacklog_ExcludesCheckpointsOfEarlierDocuments: such checkpoints can no longer be certified. A certificate under the
 // next document covers them.
-func TestSealBacklog_ExcludesSealsOfEarlierDocuments(t *testing.T) {
+func TestCheckpointBacklog_ExcludesCheckpointsOfEarlierDocuments(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
-	for i := range fsm.UncertifiedSealsMax {
+	for i := range fsm.UncertifiedCheckpointsMax {
 		if r.AppendAndSeal(fmt.Sprint("agent", i)) == nil {
 			t.Fatalf("seal %d was not made", i)
 		}
@@ -81,21 +81,21 @@ func TestSealBacklog_ExcludesSealsOfEarlierDocuments(t *testing.T) {
 	}
 
 	r.Adopt(r.Fed.Next(fsmtest.Stricter))
-	var seals []*entry.Seal
-	for i := range fsm.UncertifiedSealsMax {
+	var checkpoints []*entry.UnsignedCheckpoint
+	for i := range fsm.UncertifiedCheckpointsMax {
 		s := r.AppendAndSeal(fmt.Sprint("later", i))
 		if s == nil || s.Document != 2 {
 			t.Fatalf("seal %d under the next document: %+v", i, s)
 		}
-		seals = append(seals, s)
+		checkpoints = append(checkpoints, s)
 	}
 
 	if r.AppendAndSeal("after") != nil {
 		t.Fatal("more than four seals wait under the active document")
 	}
 
-	r.ApplyAttestation(fsm.EncodeCertify(seals[0].Number, r.SignCheckpoint(seals[0])), "")
-	if n, _, err := fsmrig.CoveringCertificate(r.View(), 0); err != nil || n != seals[0].Number {
+	r.ApplyAttestation(fsm.EncodeCertify(checkpoints[0].Number, r.SignCheckpoint(checkpoints[0])), "")
+	if n, _, err := fsmrig.CoveringCertificate(r.View(), 0); err != nil || n != checkpoints[0].Number {
 		t.Fatalf("the first entry is covered by seal %d: %v", n, err)
 	}
 }
@@ -113,7 +113,7 @@ func TestApplyCertificate_StoresCertificateOutsideRaft(t *testing.T) {
 
 	entries, err := r.View().Ledger().Entries(0, s0.Size, 1<<20)
 	if err == nil {
-		err = errors.Join(f.ApplyEntries(entries), f.ApplySeal(s0))
+		err = errors.Join(f.ApplyEntries(entries), f.ApplyCheckpoint(s0))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +122,7 @@ func TestApplyCertificate_StoresCertificateOutsideRaft(t *testing.T) {
 	for name, c := range map[string]struct {
 		note []byte
 		want attestation.Refusal
-	}{"of a seal to come": {r.SignCheckpoint(s1), attestation.RefusedSeal}, "garbage": {[]byte("x"), attestation.RefusedSeal}} {
+	}{"of a seal to come": {r.SignCheckpoint(s1), attestation.RefusedCheckpoint}, "garbage": {[]byte("x"), attestation.RefusedCheckpoint}} {
 		if res, err := f.ApplyCertificate(c.note); err != nil || res.Refusal != c.want {
 			t.Fatalf("%s: ApplyCertificate = %+v, %v; want the reason %q", name, res, err, c.want)
 		}
@@ -138,7 +138,7 @@ func TestApplyCertificate_StoresCertificateOutsideRaft(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err := v.Attestation().CertifiedSealCount(); err != nil || n != 1 {
+	if n, err := v.Attestation().CertifiedCheckpointCount(); err != nil || n != 1 {
 		t.Fatalf("certified on the follower: %d, %v", n, err)
 	}
 	if err := errors.Join(v.Close(), f.Close()); err != nil {
@@ -169,7 +169,7 @@ func TestAttestedSize_NeedsCosignatureOfOtherRegion(t *testing.T) {
 	}
 
 	together := r.AppendAndSeal("bob")
-	cosignature := "— " + r.Fed.Document.Origin("b") + " AAAAAAAA\n" // the state machine verifies no signatures
+	cosignature := "— " + r.Fed.Document.OriginLine("b") + " AAAAAAAA\n" // the state machine verifies no signatures
 	r.ApplyAttestation(fsm.EncodeCertify(together.Number, append(r.SignCheckpoint(together), cosignature...)), "")
 	if size := attested(); size != together.Size {
 		t.Errorf("%d entries are attested with the new region's cosignature, want %d", size, together.Size)

@@ -17,25 +17,25 @@ import (
 
 func TestProveSealed(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
-	if _, err := r.Machine.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveSealed("s"); !errors.Is(err, fsm.ErrNoCheckpoint) {
 		t.Fatalf("before a seal: %v", err)
 	}
 
 	a := r.RegisterAgent("alice")
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
-	seal := r.Apply(fsm.EncodeSeal()).Seal
+	unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
 	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "active"), head)) // the state moves on
 	p, err := r.Machine.ProveSealed("s")
-	if s := verifySessionProof(r, p, err); p.Seal.State != seal.State || s.ID != "s" || s.Tips[0].Hash.String() != head {
+	if s := verifySessionProof(r, p, err); p.Checkpoint.State != unsigned.State || s.ID != "s" || s.Tips[0].Hash.String() != head {
 		t.Fatalf("proof of the tip: %+v of %+v", p, s)
 	}
 	if _, err := r.Machine.ProveSealed("t"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Fatalf("proof of a session that there is not: %v", err)
 	}
-	if again := r.Apply(fsm.EncodeSeal()).Seal; again == nil || again.State == seal.State || again.Number != 1 {
+	if again := r.Apply(fsm.EncodeSeal()).Checkpoint; again == nil || again.State == unsigned.State || again.Number != 1 {
 		t.Fatalf("the next seal: %+v", again)
 	}
-	if idle := r.Apply(fsm.EncodeSeal()).Seal; idle != nil {
+	if idle := r.Apply(fsm.EncodeSeal()).Checkpoint; idle != nil {
 		t.Fatalf("a seal of nothing: %+v", idle)
 	}
 }
@@ -52,7 +52,7 @@ func verifySessionProof(r *fsmrig.Rig, p *entry.SessionProof, err error) *sessio
 		r.T.Fatal(err)
 	}
 
-	s, err := p.Verify(p.Seal.State, p.Seal.Size, e)
+	s, err := p.Verify(p.Checkpoint.State, p.Checkpoint.Size, e)
 	if err != nil {
 		r.T.Fatal(err)
 	}
@@ -60,21 +60,21 @@ func verifySessionProof(r *fsmrig.Rig, p *entry.SessionProof, err error) *sessio
 }
 
 // stepAndSeal advances session s and seals. It returns the checkpoint and the sealed head.
-func stepAndSeal(r *fsmrig.Rig, a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
+func stepAndSeal(r *fsmrig.Rig, a *fsmtest.Sender, head string, state string) (*entry.UnsignedCheckpoint, string) {
 	r.T.Helper()
 	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", state), head)).Head
-	return r.Apply(fsm.EncodeSeal()).Seal, head
+	return r.Apply(fsm.EncodeSeal()).Checkpoint, head
 }
 
 // wantCertifiedTip checks that the certified state can be proven, and that it belongs to a checkpoint.
-func wantCertifiedTip(r *fsmrig.Rig, seal *entry.Seal, head string) {
+func wantCertifiedTip(r *fsmrig.Rig, unsigned *entry.UnsignedCheckpoint, head string) {
 	r.T.Helper()
 	p, err := r.Machine.ProveCertified("s")
-	if s := verifySessionProof(r, p, err); p.Seal != *seal || s.Tips[0].Hash.String() != head {
-		r.T.Fatalf("proof against seal %+v of %+v, want seal %+v and tip %s", p.Seal, s, seal, head)
+	if s := verifySessionProof(r, p, err); p.Checkpoint != *unsigned || s.Tips[0].Hash.String() != head {
+		r.T.Fatalf("proof against seal %+v of %+v, want seal %+v and tip %s", p.Checkpoint, s, unsigned, head)
 	}
-	if _, err := r.View().Certificate(p.Seal.Number); err != nil {
-		r.T.Fatalf("the state of seal %d is told to be certified: %v", p.Seal.Number, err)
+	if _, err := r.View().Certificate(p.Checkpoint.Number); err != nil {
+		r.T.Fatalf("the state of seal %d is told to be certified: %v", p.Checkpoint.Number, err)
 	}
 }
 
@@ -82,29 +82,29 @@ func TestProveCertified(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
-	var seals []*entry.Seal
+	var checkpoints []*entry.UnsignedCheckpoint
 	var heads []string
 	for _, state := range []string{"active", "computing", "validated", "committed"} {
-		seal, next := stepAndSeal(r, a, head, state)
-		seals = append(seals, seal)
+		unsigned, next := stepAndSeal(r, a, head, state)
+		checkpoints = append(checkpoints, unsigned)
 		heads = append(heads, next)
 		head = next
 	}
 
-	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoCheckpoint) {
 		t.Fatalf("before a certificate: %v", err)
 	}
 
-	r.Apply(r.Fed.Certify(seals[1])) // passes over the first
-	wantCertifiedTip(r, seals[1], heads[1])
-	r.Apply(r.Fed.Certify(seals[0])) // too late
-	wantCertifiedTip(r, seals[1], heads[1])
-	r.Apply(r.Fed.Certify(seals[3]))
-	wantCertifiedTip(r, seals[3], heads[3])
-	seal, next := stepAndSeal(r, a, head, "active")
-	wantCertifiedTip(r, seals[3], heads[3]) // the new one waits
-	r.Apply(r.Fed.Certify(seal))
-	wantCertifiedTip(r, seal, next)
+	r.Apply(r.Fed.Certify(checkpoints[1])) // passes over the first
+	wantCertifiedTip(r, checkpoints[1], heads[1])
+	r.Apply(r.Fed.Certify(checkpoints[0])) // too late
+	wantCertifiedTip(r, checkpoints[1], heads[1])
+	r.Apply(r.Fed.Certify(checkpoints[3]))
+	wantCertifiedTip(r, checkpoints[3], heads[3])
+	unsigned, next := stepAndSeal(r, a, head, "active")
+	wantCertifiedTip(r, checkpoints[3], heads[3]) // the new one waits
+	r.Apply(r.Fed.Certify(unsigned))
+	wantCertifiedTip(r, unsigned, next)
 }
 
 // TestProveCertified_AfterRestart: the certified state is available if nothing has changed since its checkpoint.
@@ -112,7 +112,7 @@ func TestProveCertified_AfterRestart(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
-	seal, head := stepAndSeal(r, a, opened, "active")
+	unsigned, head := stepAndSeal(r, a, opened, "active")
 	again := func() {
 		t.Helper()
 		if err := r.Machine.Close(); err != nil {
@@ -122,28 +122,28 @@ func TestProveCertified_AfterRestart(t *testing.T) {
 	}
 
 	again()
-	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoCheckpoint) {
 		t.Fatalf("an uncertified seal was taken: %v", err)
 	}
 
-	r.Apply(r.Fed.Certify(seal))
-	wantCertifiedTip(r, seal, head)
+	r.Apply(r.Fed.Certify(unsigned))
+	wantCertifiedTip(r, unsigned, head)
 	again()
-	wantCertifiedTip(r, seal, head)
+	wantCertifiedTip(r, unsigned, head)
 	head = r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "computing"), head)).Head
-	wantCertifiedTip(r, seal, sealedHead(r, seal))
+	wantCertifiedTip(r, unsigned, sealedHead(r, unsigned))
 	again()
-	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveCertified("s"); !errors.Is(err, fsm.ErrNoCheckpoint) {
 		t.Fatalf("the state has moved on since: %v", err)
 	}
 
-	seal, head = stepAndSeal(r, a, head, "validated")
-	r.Apply(r.Fed.Certify(seal))
-	wantCertifiedTip(r, seal, head)
+	unsigned, head = stepAndSeal(r, a, head, "validated")
+	r.Apply(r.Fed.Certify(unsigned))
+	wantCertifiedTip(r, unsigned, head)
 }
 
 // sealedHead is the head of session s that the last entry below a checkpoint made.
-func sealedHead(r *fsmrig.Rig, s *entry.Seal) string {
+func sealedHead(r *fsmrig.Rig, s *entry.UnsignedCheckpoint) string {
 	r.T.Helper()
 	e, err := r.View().Entry(s.Size - 1)
 	if err != nil {
@@ -158,22 +158,22 @@ func TestProveCertified_WhenSealFollowsInSameCall(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
-	seal, head := stepAndSeal(r, a, head, "active")
-	r.Apply(r.Fed.Certify(seal))
-	var seals []*entry.Seal
+	unsigned, head := stepAndSeal(r, a, head, "active")
+	r.Apply(r.Fed.Certify(unsigned))
+	var checkpoints []*entry.UnsignedCheckpoint
 	var heads []string
 	for _, state := range []string{"suspended", "resumed", "active", "suspended"} {
-		seal, next := stepAndSeal(r, a, head, state)
-		seals = append(seals, seal)
+		unsigned, next := stepAndSeal(r, a, head, state)
+		checkpoints = append(checkpoints, unsigned)
 		heads = append(heads, next)
 		head = next
 	}
 
 	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s", "resumed"), head))
-	if res := r.ApplyBatch(r.Fed.Certify(seals[0]), fsm.EncodeSeal()); res[1].Seal == nil {
+	if res := r.ApplyBatch(r.Fed.Certify(checkpoints[0]), fsm.EncodeSeal()); res[1].Checkpoint == nil {
 		t.Fatal("no seal was made")
 	}
-	wantCertifiedTip(r, seals[0], heads[0])
+	wantCertifiedTip(r, checkpoints[0], heads[0])
 }
 
 // TestProveCertified_ConcurrentWithSealing: readers make proofs while the state is sealed and certified. Close waits
@@ -182,8 +182,8 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(1, 3))
 	a := r.RegisterAgent("alice")
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
-	seal, head := stepAndSeal(r, a, head, "active")
-	r.Apply(r.Fed.Certify(seal))
+	unsigned, head := stepAndSeal(r, a, head, "active")
+	r.Apply(r.Fed.Certify(unsigned))
 	prove := func() error {
 		p, err := r.Machine.ProveCertified("s")
 		if err != nil {
@@ -191,7 +191,7 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 		}
 		e, err := readEntry(r, p.Index)
 		if err == nil {
-			_, err = p.Verify(p.Seal.State, p.Seal.Size, e)
+			_, err = p.Verify(p.Checkpoint.State, p.Checkpoint.Size, e)
 		}
 		return err
 	}
@@ -206,8 +206,8 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 				}
 			})
 		}
-		seal, head = stepAndSeal(r, a, head, []string{"suspended", "resumed", "active"}[n%3])
-		r.Apply(r.Fed.Certify(seal))
+		unsigned, head = stepAndSeal(r, a, head, []string{"suspended", "resumed", "active"}[n%3])
+		r.Apply(r.Fed.Certify(unsigned))
 		readers.Wait()
 	}
 
@@ -217,7 +217,7 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 			for err == nil {
 				_, err = r.Machine.ProveCertified("s")
 			}
-			if !errors.Is(err, fsm.ErrNoSeal) {
+			if !errors.Is(err, fsm.ErrNoCheckpoint) {
 				t.Errorf("during Close: %v", err)
 			}
 		})
@@ -226,7 +226,7 @@ func TestProveCertified_ConcurrentWithSealing(t *testing.T) {
 	if err := r.Machine.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := r.Machine.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
+	if _, err := r.Machine.ProveSealed("s"); !errors.Is(err, fsm.ErrNoCheckpoint) {
 		t.Errorf("after Close: %v", err)
 	}
 	readers.Wait()
@@ -266,30 +266,30 @@ func TestSealedStates_AreBounded(t *testing.T) {
 	}
 
 	head := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s"), "")).Head
-	next := func(action string, data map[string]any) *entry.Seal {
+	next := func(action string, data map[string]any) *entry.UnsignedCheckpoint {
 		t.Helper()
 		head = r.SubmitExpect(pci.Success, a.Sign(action, data, head)).Head
-		seal := r.Apply(fsm.EncodeSeal()).Seal
-		r.Apply(r.Fed.Certify(seal))
-		entries, err := r.View().Ledger().Entries(m.Size(), seal.Size, 1<<20)
+		unsigned := r.Apply(fsm.EncodeSeal()).Checkpoint
+		r.Apply(r.Fed.Certify(unsigned))
+		entries, err := r.View().Ledger().Entries(m.Size(), unsigned.Size, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(m.ApplyEntries(entries), m.ApplySeal(seal)); err != nil {
+		if err := errors.Join(m.ApplyEntries(entries), m.ApplyCheckpoint(unsigned)); err != nil {
 			t.Fatal(err)
 		}
-		return seal
+		return unsigned
 	}
 
-	var seal *entry.Seal
-	for n := range 4 * fsm.UncertifiedSealsMax {
-		seal = next("session.branch", map[string]any{"session": "s", "name": "b"})
-		if want := int64(min(n+1, fsm.UncertifiedSealsMax+1)); counted.open.Load() != want {
+	var unsigned *entry.UnsignedCheckpoint
+	for n := range 4 * fsm.UncertifiedCheckpointsMax {
+		unsigned = next("session.branch", map[string]any{"session": "s", "name": "b"})
+		if want := int64(min(n+1, fsm.UncertifiedCheckpointsMax+1)); counted.open.Load() != want {
 			t.Fatalf("after %d seals %d states are kept, want %d", n+1, counted.open.Load(), want)
 		}
 	}
 
-	_, signed, err := fsmrig.CoveringCertificate(r.View(), seal.Size-1)
+	_, signed, err := fsmrig.CoveringCertificate(r.View(), unsigned.Size-1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,12 +302,12 @@ func TestSealedStates_AreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for range 2 * fsm.UncertifiedSealsMax {
+	for range 2 * fsm.UncertifiedCheckpointsMax {
 		next("session.branch", map[string]any{"session": "s", "name": "b"})
 	}
 
 	p, err := m.ProveCertified("s")
-	if err != nil || p.Seal != certified.Seal || counted.open.Load() != fsm.UncertifiedSealsMax+1 {
+	if err != nil || p.Checkpoint != certified.Checkpoint || counted.open.Load() != fsm.UncertifiedCheckpointsMax+1 {
 		t.Fatalf("the certified state is %+v (%v), with %d kept", p, err, counted.open.Load())
 	}
 	if err := errors.Join(m.Close(), counted.Close()); err != nil {

@@ -21,42 +21,42 @@ func TestSeal_DiscardsSupersededSeals(t *testing.T) {
 
 	r := testregion.NewShortHistory(t, "a")
 	agent := r.Fed.Agent("alice", r.Now)
-	var seals []*entry.Seal
-	for i := range fsm.RecentSealsKept + seconds*perSecond {
+	var checkpoints []*entry.UnsignedCheckpoint
+	for i := range fsm.RecentCheckpointsKept + seconds*perSecond {
 		r.Now += 1000 / perSecond
 		agent.NowMillis = r.Now
 		r.Accept(agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprint("s", i)}, ""))
 
-		seals = append(seals, r.Seal())
-		r.Apply(r.Fed.Certify(seals[i]))
+		checkpoints = append(checkpoints, r.Seal())
+		r.Apply(r.Fed.Certify(checkpoints[i]))
 	}
 
 	v := r.View()
-	certificates, err := v.CertificatesFrom(0, len(seals))
+	certificates, err := v.CertificatesFrom(0, len(checkpoints))
 	check.NoError(t, err)
-	if old := len(certificates) - fsm.RecentSealsKept; old != seconds {
+	if old := len(certificates) - fsm.RecentCheckpointsKept; old != seconds {
 		t.Errorf("%d certificates remain of the first %d s, want one for each", old, seconds)
 	}
 
-	discarded := seals[perSecond+perSecond/2]
-	if _, err := v.SealAt(discarded.Number); !errors.Is(err, fsm.ErrNotFound) {
+	discarded := checkpoints[perSecond+perSecond/2]
+	if _, err := v.CheckpointAt(discarded.Number); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("SealAt of a discarded seal returned %v, want ErrNotFound", err)
 	}
 
 	// Another checkpoint of that size would be taken for a fork.
-	if _, err := v.SealFrom(discarded.Size); !errors.Is(err, merkle.ErrPruned) {
+	if _, err := v.CheckpointFrom(discarded.Size); !errors.Is(err, merkle.ErrPruned) {
 		t.Errorf("SealFrom for a discarded seal returned %v, want ErrPruned", err)
 	}
-	if number, err := v.SealCovering(discarded.Size); err != nil || number != certificates[1].Seal.Number {
-		t.Errorf("SealCovering returned %d, %v, want %d", number, err, certificates[1].Seal.Number)
+	if number, err := v.CheckpointCovering(discarded.Size); err != nil || number != certificates[1].Checkpoint.Number {
+		t.Errorf("SealCovering returned %d, %v, want %d", number, err, certificates[1].Checkpoint.Number)
 	}
 
 	cfg := fsm.Config{Region: "a"}
 	silent := func(string, int64, int64) {}
 	check.NoError(t, fsm.Check(t.Context(), r.Store, cfg, silent))
 	again, err := fsm.Rederive(t.Context(), r.Store, store.NewMemory(), cfg, silent)
-	if err != nil || int(again.Seals) != len(certificates) {
-		t.Errorf("replay compared %d seals with error %v, want %d", again.Seals, err, len(certificates))
+	if err != nil || int(again.Checkpoints) != len(certificates) {
+		t.Errorf("replay compared %d seals with error %v, want %d", again.Checkpoints, err, len(certificates))
 	}
 
 	for range 5 {
@@ -64,7 +64,7 @@ func TestSeal_DiscardsSupersededSeals(t *testing.T) {
 	}
 	check.NoError(t, r.Machine.Prune(t.Context(), r.Machine.Size()))
 	check.NoError(t, fsm.Check(t.Context(), r.Store, cfg, silent))
-	if first, err := r.View().NextSeal(0); err != nil || first.Number < fsm.RecentSealsKept {
+	if first, err := r.View().NextCheckpoint(0); err != nil || first.Number < fsm.RecentCheckpointsKept {
 		t.Errorf("after pruning, the first seal is %+v with error %v, want a late one", first, err)
 	}
 }
@@ -73,8 +73,8 @@ func TestSeal_DiscardsSupersededSeals(t *testing.T) {
 // one.
 func TestSeal_WithheldSealDescribesState(t *testing.T) {
 	r := fsmrig.New(t, fsmtest.New(4, 3))
-	var last *entry.Seal
-	for i := range fsm.UncertifiedSealsMax {
+	var last *entry.UnsignedCheckpoint
+	for i := range fsm.UncertifiedCheckpointsMax {
 		last = r.AppendAndSeal(fmt.Sprint("agent", i))
 	}
 
@@ -83,7 +83,7 @@ func TestSeal_WithheldSealDescribesState(t *testing.T) {
 		r.RegisterAgent(fmt.Sprint("more", i))
 		res := r.Apply(fsm.EncodeSeal())
 		root, err := r.Machine.StateRoot()
-		if w := res.Withheld; err != nil || res.Seal != nil || w == nil || w.Number != int64(i) || w.Size != r.Size() || w.State != root || res.Sealed != last.Size {
+		if w := res.Withheld; err != nil || res.Checkpoint != nil || w == nil || w.Number != int64(i) || w.Size != r.Size() || w.State != root || res.Sealed != last.Size {
 			t.Fatalf("withheld seal %d: %+v, state %x, %v", i, res, root, err)
 		}
 		if res := r.Apply(fsm.EncodeSeal()); res.Withheld != nil {
@@ -100,7 +100,7 @@ func TestSeal_WithheldSealDescribesState(t *testing.T) {
 	}
 
 	r.ApplyAttestation(fsm.EncodeCertify(last.Number, r.SignCheckpoint(last)), "")
-	if res := r.Apply(fsm.EncodeSeal()); res.Seal == nil || res.Withheld != nil {
+	if res := r.Apply(fsm.EncodeSeal()); res.Checkpoint == nil || res.Withheld != nil {
 		t.Errorf("after the certificate: %+v", res)
 	}
 	r.MustPassFsck()

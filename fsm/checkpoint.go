@@ -11,26 +11,26 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-func sealKey(number int64) []byte { return kv.Numbered(keySeal, number) }
+func checkpointKey(number int64) []byte { return kv.Numbered(keyCheckpoint, number) }
 
 // WithheldKept is the number of latest withheld checkpoints that a replica keeps.
 const WithheldKept = 64
 
 func withheldKey(number int64) []byte { return kv.Numbered(keyWithheld, number) }
 
-// withholdSeal computes and stores a checkpoint that will not be signed, and sets res.Withheld. The region's voters
-// still compare it, so they detect diverging states even while no regular checkpoints are created. It does nothing if
-// the ledger has not grown since the last withheld checkpoint.
-func (m *Machine) withholdSeal(res *Result) error {
+// withholdCheckpoint computes and stores a checkpoint that will not be signed, and sets res.Withheld. The region's
+// voters still compare it, so they detect diverging states even while no regular checkpoints are created. It does
+// nothing if the ledger has not grown since the last withheld checkpoint.
+func (m *Machine) withholdCheckpoint(res *Result) error {
 	number := m.meta.WithheldCount
-	switch last, err := loadSealByKey(m.txn, withheldKey(number-1)); {
+	switch last, err := loadCheckpointByKey(m.txn, withheldKey(number-1)); {
 	case err == nil && last.Size == m.log.Size():
 		return nil
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return err
 	}
 
-	s, err := m.computeSeal()
+	s, err := m.computeCheckpoint()
 	if err != nil {
 		return err
 	}
@@ -44,14 +44,14 @@ func (m *Machine) withholdSeal(res *Result) error {
 	return kv.Save(m.txn, withheldKey(number), s)
 }
 
-// createSeal applies a seal command. It records a checkpoint: the ledger's size, root and state hash, which the region
+// applySeal applies a seal command. It records a checkpoint: the ledger's size, root and state hash, which the region
 // then signs. It does nothing before genesis, or if the ledger has not grown since the last checkpoint.
-func (m *Machine) createSeal(res *Result) error {
+func (m *Machine) applySeal(res *Result) error {
 	if m.doc == nil {
 		return nil
 	}
 
-	switch last, err := loadSeal(m.txn, m.meta.SealCount-1); {
+	switch last, err := loadCheckpoint(m.txn, m.meta.CheckpointCount-1); {
 	case err == nil:
 		res.Sealed = last.Size
 		if last.Size == m.log.Size() {
@@ -62,7 +62,7 @@ func (m *Machine) createSeal(res *Result) error {
 	}
 
 	needsKeys, err1 := m.needsKeys()
-	backlogFull, err2 := m.isSealBacklogFull()
+	backlogFull, err2 := m.isCheckpointBacklogFull()
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
@@ -70,27 +70,27 @@ func (m *Machine) createSeal(res *Result) error {
 	// A region must not sign checkpoints while its keys await replacement, or while too many await the signatures of
 	// other regions. In both cases, compute a checkpoint that is only compared between voters.
 	if needsKeys || backlogFull {
-		return m.withholdSeal(res)
+		return m.withholdCheckpoint(res)
 	}
 
-	s, err := m.computeSeal()
+	s, err := m.computeCheckpoint()
 	if err != nil {
 		return err
 	}
 
-	res.Seal = s
+	res.Checkpoint = s
 	res.Sealed = s.Size
-	if err := m.putSeal(s); err != nil {
+	if err := m.putCheckpoint(s); err != nil {
 		return err
 	}
 
 	// Each new checkpoint pushes an old one out of the range in which all are kept.
-	return m.discardIfSuperseded(s.Number - RecentSealsKept)
+	return m.discardIfSuperseded(s.Number - RecentCheckpointsKept)
 }
 
-// RecentSealsKept is the number of latest checkpoints that a voter never discards. At the highest seal rate, they cover
-// 20 s. A mirror that lags further has certificates for those that it misses.
-const RecentSealsKept = 4096
+// RecentCheckpointsKept is the number of latest checkpoints that a voter never discards. At the highest seal rate, they
+// cover 20 s. A mirror that lags further has certificates for those that it misses.
+const RecentCheckpointsKept = 4096
 
 // discardIfSuperseded deletes a checkpoint and its certificate if the next checkpoint makes them redundant. That
 // checkpoint must have its own certificate, the same federation document, and a time in the same second. The frequent
@@ -102,20 +102,20 @@ func (m *Machine) discardIfSuperseded(number int64) error {
 
 	// Only checkpoints before the latest certified one may be deleted, because no result depends on them.
 	certificates := m.attestationView(m.txn)
-	certified, err := certificates.CertifiedSealCount()
+	certified, err := certificates.CertifiedCheckpointCount()
 	if err != nil || number >= certified-1 {
 		return err
 	}
 
-	seal, err1 := loadSealByKey(m.txn, sealKey(number))
-	next, err2 := loadSealByKey(m.txn, sealKey(number+1))
+	unsigned, err1 := loadCheckpointByKey(m.txn, checkpointKey(number))
+	next, err2 := loadCheckpointByKey(m.txn, checkpointKey(number+1))
 	if errors.Is(err1, ErrNotFound) || errors.Is(err2, ErrNotFound) {
 		return nil // they were pruned
 	}
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
-	if next.TimeMillis/1000 != seal.TimeMillis/1000 || next.Document != seal.Document {
+	if next.TimeMillis/1000 != unsigned.TimeMillis/1000 || next.Document != unsigned.Document {
 		return nil
 	}
 
@@ -127,14 +127,14 @@ func (m *Machine) discardIfSuperseded(number int64) error {
 		return err
 	}
 
-	m.txn.Delete(sealKey(number))
+	m.txn.Delete(checkpointKey(number))
 	attestation.PruneCertificate(m.txn, number)
 	return nil
 }
 
-// computeSeal brings the state hash up to date, and returns a checkpoint of the current ledger and state. It does not
-// store the checkpoint.
-func (m *Machine) computeSeal() (*entry.Seal, error) {
+// computeCheckpoint brings the state hash up to date, and returns a checkpoint of the current ledger and state. It does
+// not store the checkpoint.
+func (m *Machine) computeCheckpoint() (*entry.UnsignedCheckpoint, error) {
 	state, err := m.updateCommitment()
 	if err != nil {
 		return nil, err
@@ -145,48 +145,50 @@ func (m *Machine) computeSeal() (*entry.Seal, error) {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
 
-	return &entry.Seal{
-		Number: m.meta.SealCount, Origin: m.doc.Origin(m.cfg.Region), Size: m.log.Size(), Root: root, State: state,
-		TimeMillis: m.head.TimeMillis, Document: m.head.DocumentVersion, DocumentDigest: m.head.DocumentDigest,
+	return &entry.UnsignedCheckpoint{
+		Number: m.meta.CheckpointCount, OriginLine: m.doc.OriginLine(m.cfg.Region), Size: m.log.Size(),
+		Root: root, State: state, TimeMillis: m.head.TimeMillis, Document: m.head.DocumentVersion, DocumentDigest: m.head.DocumentDigest,
 	}, nil
 }
 
-// putSeal stores a checkpoint as the latest one.
-func (m *Machine) putSeal(s *entry.Seal) error {
-	m.meta.SealCount = s.Number + 1
-	return kv.Save(m.txn, sealKey(s.Number), s)
+// putCheckpoint stores a checkpoint as the latest one.
+func (m *Machine) putCheckpoint(s *entry.UnsignedCheckpoint) error {
+	m.meta.CheckpointCount = s.Number + 1
+	return kv.Save(m.txn, checkpointKey(s.Number), s)
 }
 
-func (m *Machine) sealAt(number int64) (*entry.Seal, error) { return loadSeal(m.txn, number) }
+func (m *Machine) checkpointAt(number int64) (*entry.UnsignedCheckpoint, error) {
+	return loadCheckpoint(m.txn, number)
+}
 
-// loadSeal returns the checkpoint with a number, [ErrNotFound], or [merkle.ErrPruned].
-func loadSeal(g store.Getter, number int64) (*entry.Seal, error) {
+// loadCheckpoint returns the checkpoint with a number, [ErrNotFound], or [merkle.ErrPruned].
+func loadCheckpoint(g store.Getter, number int64) (*entry.UnsignedCheckpoint, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("checkpoint %d: %w", number, ErrNotFound)
 	}
 
-	s, err := loadSealByKey(g, sealKey(number))
+	s, err := loadCheckpointByKey(g, checkpointKey(number))
 	return s, translatePrunedError(g, number, err)
 }
 
-// loadNextSeal returns the first stored checkpoint whose number is at least number, or [ErrNotFound]. Checkpoint
+// loadNextCheckpoint returns the first stored checkpoint whose number is at least number, or [ErrNotFound]. Checkpoint
 // numbers can have gaps, because redundant checkpoints are discarded.
-func loadNextSeal(g store.Reader, number int64) (*entry.Seal, error) {
-	seal, err := loadSealByKey(g, sealKey(number))
+func loadNextCheckpoint(g store.Reader, number int64) (*entry.UnsignedCheckpoint, error) {
+	unsigned, err := loadCheckpointByKey(g, checkpointKey(number))
 	if !errors.Is(err, ErrNotFound) {
-		return seal, err
+		return unsigned, err
 	}
 
-	numbers, scanErr := listSealNumbers(g, number, 1)
+	numbers, scanErr := listCheckpointNumbers(g, number, 1)
 	if scanErr != nil || len(numbers) == 0 {
 		return nil, cmp.Or(scanErr, err)
 	}
-	return loadSealByKey(g, sealKey(numbers[0]))
+	return loadCheckpointByKey(g, checkpointKey(numbers[0]))
 }
 
-// listSealNumbers returns the numbers of up to countMax stored checkpoints, starting at from.
-func listSealNumbers(g store.Reader, from int64, countMax int) (numbers []int64, err error) {
-	err = g.Scan(sealKey(from), []byte{keySeal + 1}, func(key, _ []byte) error {
+// listCheckpointNumbers returns the numbers of up to countMax stored checkpoints, starting at from.
+func listCheckpointNumbers(g store.Reader, from int64, countMax int) (numbers []int64, err error) {
+	err = g.Scan(checkpointKey(from), []byte{keyCheckpoint + 1}, func(key, _ []byte) error {
 		number, err := kv.ParseIndex(key[1:])
 		numbers = append(numbers, number)
 		if err == nil && len(numbers) == countMax {
@@ -197,14 +199,14 @@ func listSealNumbers(g store.Reader, from int64, countMax int) (numbers []int64,
 	return numbers, err
 }
 
-func loadSealByKey(g store.Getter, key []byte) (*entry.Seal, error) {
-	return kv.Get[entry.Seal](g, key, fmt.Sprintf("checkpoint %q", key))
+func loadCheckpointByKey(g store.Getter, key []byte) (*entry.UnsignedCheckpoint, error) {
+	return kv.Get[entry.UnsignedCheckpoint](g, key, fmt.Sprintf("checkpoint %q", key))
 }
 
-// ApplySeal verifies and records one of the region's checkpoints on a replica that follows the ledger without Raft. The
-// machine must have applied exactly the entries that the checkpoint covers. It returns [ErrDiverged] if it computes a
-// different checkpoint.
-func (m *Machine) ApplySeal(s *entry.Seal) error {
+// ApplyCheckpoint verifies and records one of the region's checkpoints on a replica that follows the ledger without
+// Raft. The machine must have applied exactly the entries that the checkpoint covers. It returns [ErrDiverged] if it
+// computes a different checkpoint.
+func (m *Machine) ApplyCheckpoint(s *entry.UnsignedCheckpoint) error {
 	if m.stopErr != nil {
 		return m.stopErr
 	}
@@ -212,7 +214,7 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 		return fmt.Errorf("checkpoint %d covers %d entries, but this replica has %d", s.Number, s.Size, m.log.Size())
 	}
 
-	computed, err := m.computeSeal()
+	computed, err := m.computeCheckpoint()
 	if err != nil {
 		return m.stop(err)
 	}
@@ -224,7 +226,7 @@ func (m *Machine) ApplySeal(s *entry.Seal) error {
 			ErrDiverged, s.Number, s.Size, s.Body(), computed.Body())
 		return errors.Join(diverged, m.rollBack())
 	}
-	if err := m.putSeal(computed); err != nil {
+	if err := m.putCheckpoint(computed); err != nil {
 		return m.stop(err)
 	}
 	if err := errors.Join(m.writeToStore(nil), m.publishCertified()); err != nil {
