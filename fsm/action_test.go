@@ -153,7 +153,7 @@ func validData() []actionData {
 			"type":        "standard",
 			"reason":      "r",
 			"previous":    "done",
-			"folders":     fields{"dir": "/"},
+			"directories": fields{"dir": "/"},
 			"input":       fields{},
 			"meta":        fields{"k": 1},
 			"effects":     effects,

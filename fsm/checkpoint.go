@@ -147,7 +147,8 @@ func (m *Machine) computeCheckpoint() (*entry.UnsignedCheckpoint, error) {
 
 	return &entry.UnsignedCheckpoint{
 		Number: m.meta.CheckpointCount, OriginLine: m.doc.OriginLine(m.cfg.Region), Size: m.log.Size(),
-		Root: root, State: state, TimeMillis: m.head.TimeMillis, Document: m.head.DocumentVersion, DocumentDigest: m.head.DocumentDigest,
+		Root: root, State: state, TimeMillis: m.head.TimeMillis,
+		Document: m.head.DocumentVersion, DocumentDigest: m.head.DocumentDigest,
 	}, nil
 }
 

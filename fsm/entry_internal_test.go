@@ -55,7 +55,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 	id := strings.Repeat("é", pci.AgentIDBytesMax/2) // an id has no control characters, so this has the longest escape
 	rule := "region/" + ascii(constitution.NameBytesMax)
 	out.Reason, out.Head, out.Record, out.Session = ascii(64), ascii(64), ascii(64), ascii(session.IDBytesMax)
-	out.Trials = slices.Repeat([]string{rule}, 2*constitution.TrialsMax)
+	out.AuditRules = slices.Repeat([]string{rule}, 2*constitution.TrialsMax)
 	out.Unlicensed.Owner = id
 	out.Agent.Owner, out.Agent.Name = id, id
 	out.Ruling.Conflict = rule
@@ -81,7 +81,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 func TestEntry_HoldsLargestOutcome(t *testing.T) {
 	// No rule applies to a trade, so only a transition has trials and scores, and only a trade ends licenses.
 	trade := largestOutcome(t)
-	trade.Trials, trade.Fate, trade.Ruling = nil, nil, nil
+	trade.AuditRules, trade.Fate, trade.Ruling = nil, nil, nil
 	trade.Market.Lapsed = slices.Repeat([]int64{math.MaxInt64}, 2*market.LicensesMax)
 	trade.Market.Revoked = trade.Market.Lapsed
 
@@ -109,8 +109,8 @@ func TestAppendEntry_RejectsUnparsableOutcome(t *testing.T) {
 	for name, out := range map[string]outcome.Proof{
 		"a long text":     {Reason: strings.Repeat("x", 65)},
 		"an unknown code": {Code: 105},
-		"many texts":      {Details: outcome.Details{Trials: make([]string, 65)}},
-		"a long item":     {Details: outcome.Details{Trials: []string{strings.Repeat("x", 73)}}},
+		"many texts":      {Details: outcome.Details{AuditRules: make([]string, 65)}},
+		"a long item":     {Details: outcome.Details{AuditRules: []string{strings.Repeat("x", 73)}}},
 		"many numbers":    {Details: outcome.Details{Market: &outcome.Trade{Lapsed: make([]int64, 129)}}},
 		"many objects":    {Details: outcome.Details{Added: slices.Repeat([]effect.Effect{effect.UnknownTool()}, 34)}},
 		"many bytes":      {Details: outcome.Details{Added: slices.Repeat([]effect.Effect{large}, 33)}},

@@ -75,7 +75,7 @@ func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress)
 	}{
 		{"state commitment", m.checkCommitment},
 		{"sessions", m.checkSessions},
-		{"seals", m.checkCheckpoints},
+		{"checkpoints", m.checkCheckpoints},
 		{"attestation records", m.checkAttestation},
 		{"documents", m.checkDocuments},
 		{"market", m.checkMarket},

@@ -96,7 +96,7 @@ func TestFate_DeniesEffectsOutsideComputing(t *testing.T) {
 		default:
 			for _, claim := range claims {
 				step := alice.Sign("session.transition", fsmtest.Transition("s", state, claim...), head)
-				fsmrig.WantReason(t, r.SubmitExpect(pci.RejectFateViolation, step), "effects-not-judged")
+				fsmrig.WantReason(t, r.SubmitExpect(pci.RejectFateViolation, step), "effects-not-evaluated")
 			}
 		}
 
@@ -175,7 +175,7 @@ func TestFate_IsFastUnderCostliestRules(t *testing.T) {
 }
 
 func TestEvaluateStep_PredictsDenials(t *testing.T) {
-	const notJudged = "effects-not-judged"
+	const notJudged = "effects-not-evaluated"
 	con := fsmtest.Constitution("version: 4\nrules:\n" + fsmrig.RefundLimitRule)
 	amounts := func(n int64) map[string]any { return map[string]any{"amount": n * effect.AmountUnit} }
 

@@ -29,7 +29,7 @@ const (
 	reasonAgentType     = "agent-type-differs"
 	reasonFate          = "fate-below-min"
 	reasonFateRule      = "fate-rule-denies"
-	reasonEffectsState  = "effects-not-judged"
+	reasonEffectsState  = "effects-not-evaluated"
 	reasonTierFixed     = "budget-tier-fixed"
 	ReasonAnalysisStale = "analysis-stale" // of a denial without an entry; the same proof may be sent again
 

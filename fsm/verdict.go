@@ -20,7 +20,7 @@ func (m *Machine) setVerdict(eval *evaluation) {
 	isToolCall := isTransition && (eval.act.isCall() || eval.act.call.IsDescribed())
 
 	// Storing a memory counts as a call only if a rule matches it, even one in audit mode (Trials).
-	isRuledMemory := eval.act.name == action.MemoryStore && (out.Ruling != nil || len(out.Trials) > 0)
+	isRuledMemory := eval.act.name == action.MemoryStore && (out.Ruling != nil || len(out.AuditRules) > 0)
 	if !isToolCall && !isRuledMemory {
 		return
 	}

@@ -40,7 +40,7 @@ func newMetrics(r *Router) *metrics {
 		published: s.Counters("published_total",
 			"Messages published by this node, including reannouncements.", "kind"),
 		retransmitted: s.Counters("reannounced_total", "Messages reannounced by this node.", "kind"),
-		noSubscribers: s.Counters("published_to_nobody_total",
+		noSubscribers: s.Counters("published_without_peers_total",
 			"Messages published while no connected peer was subscribed to the topic.", "kind"),
 		dropped: s.Counters("dropped_total",
 			"Messages and RPCs dropped, by reason: muted, unknown_peer, trespass, rate, signed, validate_queue, "+
@@ -85,7 +85,7 @@ func (r *Router) registerGauges(s *instrument.Set) {
 	})
 	s.Flag("local_only", "1 while no messages are arriving from other regions.",
 		func() bool { return r.LocalOnly().Local })
-	s.GaugeFuncs("peers_restrained", "Number of peers restricted by the circuit breaker, by state.", "state",
+	s.GaugeFuncs("peers_restricted", "Number of peers restricted by the circuit breaker, by state.", "state",
 		[]string{"muted", "probation"},
 		func(i int) float64 { return float64(r.countMutedAndOnProbation()[i]) })
 	s.GaugeFuncs("peers_by_score", "Number of peers, by the lowest score threshold they fall below.", "level",

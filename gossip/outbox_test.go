@@ -43,7 +43,7 @@ func TestAnnounce_ReachesLatePeers(t *testing.T) {
 		if err := author.router.Announce(certificates, []byte(again), time.Now().Add(time.Hour)); err != nil {
 			t.Error(err)
 		}
-		if got := sumMetric(t, registry, "bizra_gossip_published_to_nobody_total", "certificates"); got != 2 {
+		if got := sumMetric(t, registry, "bizra_gossip_published_without_peers_total", "certificates"); got != 2 {
 			t.Errorf("%v messages were counted as published to nobody, want 2", got)
 		}
 

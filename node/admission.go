@@ -47,9 +47,9 @@ func (n *Node) AccessRequests(ctx context.Context, fingerprint string) *wire.Acc
 	}
 
 	for _, id := range unresponsive {
-		found.Unheard = append(found.Unheard, cmp.Or(n.roster.Name(id), id.String()))
+		found.MissingVoters = append(found.MissingVoters, cmp.Or(n.roster.Name(id), id.String()))
 	}
-	slices.Sort(found.Unheard)
+	slices.Sort(found.MissingVoters)
 
 	for _, request := range requests {
 		// A request stays in memory for some seconds after an operator has accepted it. Omit it once its key has a

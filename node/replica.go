@@ -29,8 +29,8 @@ import (
 // region's ledger on a read replica. Raft starts in the background.
 func (n *Node) startReplica() error {
 	n.peers.refreshTask.Start(0, n.peers.refresh)
-	n.checks.twins.Start(n.ctx)
-	n.closers.Add(n.checks.twins.Close)
+	n.checks.duplicates.Start(n.ctx)
+	n.closers.Add(n.checks.duplicates.Close)
 	n.checks.versionsTask.Start(voters.VersionsFirstPoll, n.checks.versions.Poll)
 	if !n.cfg.Alone {
 		n.startCertificatePoll()
@@ -123,7 +123,7 @@ func (n *Node) onLeadershipChanged(leading bool) {
 		comparer.Sealed()
 	}
 	if leading {
-		n.checks.twins.Check() // the state of a recovered region is open now
+		n.checks.duplicates.Check() // the state of a recovered region is open now
 	}
 }
 

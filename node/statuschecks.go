@@ -16,7 +16,7 @@ type statusChecks struct {
 
 	client       *voters.StatusClient
 	voteCheck    *voters.VoteCheck
-	twins        *voters.DuplicateDetector
+	duplicates   *voters.DuplicateDetector
 	versions     voters.Versions
 	versionsTask periodic.Task // runs versions.Poll
 }
@@ -46,7 +46,7 @@ func (n *Node) startStatusChecks() error {
 		Name:     n.roster.Name,
 		Logger:   n.log,
 	}
-	n.checks.twins = &voters.DuplicateDetector{
+	n.checks.duplicates = &voters.DuplicateDetector{
 		Host:       n.host,
 		Access:     n.access,
 		Started:    n.startedAt,
@@ -68,7 +68,7 @@ func (n *Node) startStatusChecks() error {
 		Wall:                 n.cfg.Env.Wall,
 		Recoveries:           n.state.recoveryCountOrZero,
 		Acknowledged:         n.voter.acknowledgedIndex,
-		Duplicates:           n.checks.twins,
+		Duplicates:           n.checks.duplicates,
 		CommitLatencyBuckets: n.history.CommitLatencyBuckets,
 		Addresses:            func(p peer.ID) []string { return n.peers.manager.Peer(p).Addresses },
 	})

@@ -68,13 +68,13 @@ func (r *run) measureOutage(sent *probe) report.Outage {
 	fault := &r.faults[sent.fault]
 	at, recovered := r.recoveredAt(sent)
 	ended := r.measure.began.Add(time.Duration(fault.Until * float64(time.Second)))
-	endedWithRun := fault.CutShort || r.plan.Faults[sent.fault].Until == 0
+	endedWithRun := fault.EndedEarly || r.plan.Faults[sent.fault].Until == 0
 	return report.Outage{
 		Fault:             fault.Name,
 		Seconds:           at.Sub(sent.since).Seconds(),
 		AfterFaultSeconds: max(0, at.Sub(ended).Seconds()),
 		Recovered:         recovered,
-		CutShort:          endedWithRun && sent.since.Before(ended) && at.After(ended),
+		EndedEarly:        endedWithRun && sent.since.Before(ended) && at.After(ended),
 	}
 }
 

@@ -48,7 +48,7 @@ type LoadRun struct {
 	// CPUSeconds and DiskBytes are measured afterward, by replaying all ledgers in real stores that do not pack.
 	CPUSeconds float64 `json:"cpu_seconds"`
 	DiskBytes  int64   `json:"disk_bytes"`
-	Processor  string  `json:"processor"`
+	CPU        string  `json:"cpu"`
 
 	EntryBytes       int `json:"entry_bytes"`       // mean
 	CertificateBytes int `json:"certificate_bytes"` // mean
@@ -65,7 +65,7 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 	defer func() { _ = os.RemoveAll(dir) }()
 
 	result := &loadRun{
-		LoadRun: LoadRun{Load: load, Processor: describeMachine().Model},
+		LoadRun: LoadRun{Load: load, CPU: describeMachine().Model},
 		ended:   ctx.Err,
 		measure: newMeasurements(),
 		before:  map[string][]sealRange{},

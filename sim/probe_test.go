@@ -95,7 +95,7 @@ func TestProbe_GivesNoVerdictOnFaultThatRunEnded(t *testing.T) {
 	rep := simulate(t, planOf(t, `{nodes: 2, regions: 2, rate: 2, duration: 4s, blueprint: true,
 		faults: [{kind: halves, at: 1s, for: 10m}]}`))
 
-	check.Equal(t, onlyOutage(t, rep).CutShort, true)
+	check.Equal(t, onlyOutage(t, rep).EndedEarly, true)
 	if slices.ContainsFunc(rep.Targets(), func(target report.Target) bool { return strings.Contains(target.Name, "Recovery") }) {
 		t.Errorf("the verdicts are %+v, want none on recovery", rep.Targets())
 	}

@@ -60,7 +60,7 @@ func (r *run) buildReport() *report.Report {
 		Machine:        describeMachine(),
 	}
 
-	rep.Easier = listSimplifications(r.plan)
+	rep.Simplifications = listSimplifications(r.plan)
 	if r.work == nil {
 		return rep // the run ended before the workload
 	}
@@ -227,8 +227,8 @@ func (r *run) listLies() (list []report.Lie) {
 		if did == "" || len(f.Regions) == 0 {
 			continue
 		}
-		lie := report.Lie{Regions: slices.Sorted(slices.Values(f.Regions)), Did: did, At: f.From}
-		lie.Unheard = !f.TookEffect
+		lie := report.Lie{Regions: slices.Sorted(slices.Values(f.Regions)), Behavior: did, At: f.From}
+		lie.Undelivered = !f.TookEffect
 		r.addDiscovery(&lie, f)
 
 		// A convicted region is excluded permanently. Any other one cosigns again once its fault ends.

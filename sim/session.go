@@ -70,10 +70,10 @@ func toolCalls() []toolCall {
 // data returns payload.data of the call. It declares no effects, so the leader must derive them.
 func (t toolCall) data(id string) map[string]any {
 	return map[string]any{
-		"session": id,
-		"tool":    t.tool,
-		"input":   t.input,
-		"folders": map[string]any{"dir": projectDir, "project": projectDir, "home": homeDir},
+		"session":     id,
+		"tool":        t.tool,
+		"input":       t.input,
+		"directories": map[string]any{"dir": projectDir, "project": projectDir, "home": homeDir},
 	}
 }
 

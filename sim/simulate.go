@@ -160,13 +160,13 @@ func newRun(plan Plan, ended func() error) *run {
 	r := &run{plan: plan, ended: ended, measure: newMeasurements(), phases: make([]faultPhase, len(plan.Faults))}
 	for _, f := range plan.Faults {
 		r.faults = append(r.faults, report.Fault{
-			Name:     f.Fault.Name(),
-			What:     kinds()[f.Fault.Name()].what,
-			Target:   f.Fault.cfg.Target,
-			Rate:     f.Fault.cfg.Rate,
-			DelayMS:  report.Millis(f.Fault.cfg.Delay),
-			Lie:      f.Fault.isByzantine(),
-			CutShort: f.Until > plan.Work.Duration,
+			Name:       f.Fault.Name(),
+			What:       kinds()[f.Fault.Name()].what,
+			Target:     f.Fault.cfg.Target,
+			Rate:       f.Fault.cfg.Rate,
+			DelayMS:    report.Millis(f.Fault.cfg.Delay),
+			Lie:        f.Fault.isByzantine(),
+			EndedEarly: f.Until > plan.Work.Duration,
 		})
 	}
 	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.NodeCount(), Proofs: plan.proofCount()}

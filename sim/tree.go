@@ -384,19 +384,19 @@ func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
 func (t *tree) mergeReports() *report.Report {
 	first := t.live[0].buildReport()
 	rep := &report.Report{
-		Schema:         first.Schema,
-		Engine:         first.Engine,
-		Scenario:       first.Scenario,
-		Seed:           t.plan.Config.Seed,
-		Blueprint:      t.plan.Blueprint,
-		Machine:        first.Machine,
-		Settings:       first.Settings,
-		Rate:           first.Rate,
-		WorkSeconds:    first.WorkSeconds,
-		Easier:         first.Easier,
-		VirtualSeconds: t.lasted.Seconds(),
-		DeniedByGate:   map[string]int{},
-		Tree:           &report.Tree{Replayed: len(t.shares), Fork: t.fork},
+		Schema:          first.Schema,
+		Engine:          first.Engine,
+		Scenario:        first.Scenario,
+		Seed:            t.plan.Config.Seed,
+		Blueprint:       t.plan.Blueprint,
+		Machine:         first.Machine,
+		Settings:        first.Settings,
+		Rate:            first.Rate,
+		WorkSeconds:     first.WorkSeconds,
+		Simplifications: first.Simplifications,
+		VirtualSeconds:  t.lasted.Seconds(),
+		DeniedByGate:    map[string]int{},
+		Tree:            &report.Tree{Replayed: len(t.shares), Fork: t.fork},
 	}
 
 	for _, g := range gates() {

@@ -16,7 +16,7 @@ import (
 type SentInput struct {
 	Attached    bool   `json:"attached,omitempty"`
 	Masked      bool   `json:"masked,omitempty"`
-	Directories string `json:"folders,omitempty"` // canonical JSON, or ""
+	Directories string `json:"directories,omitempty"` // canonical JSON, or ""
 }
 
 // Bind replaces the idempotency key, the input and the directories in a call's first step with those of the request,

@@ -47,7 +47,7 @@ type Request struct {
 	AgentID      string          `json:"agent_id"`
 	Conversation string          `json:"conversation,omitempty"` // if the application has named it
 	Project      string          `json:"project"`
-	Dir          string          `json:"folder"`
+	Dir          string          `json:"dir"`
 	Tool         string          `json:"tool"`
 	ToolVersion  string          `json:"tool_version,omitempty"` // digest of its declaration and definition, if any
 	Input        pci.Value       `json:"-"`
@@ -58,7 +58,7 @@ type Request struct {
 	Key          string          `json:"key,omitempty"`       // the idempotency key, if the region remembers it
 
 	At        string    `json:"at"`         // time of the first attempt
-	ExpiresAt time.Time `json:"kept_until"` // when the local copy is deleted
+	ExpiresAt time.Time `json:"expires_at"` // when the local copy is deleted
 	Rule      string    `json:"rule"`
 	Message   string    `json:"message"` // of the rule
 
@@ -67,7 +67,7 @@ type Request struct {
 	// Origins says where the call's targets come from, or is "". The call ID does not cover it, so a local copy
 	// authenticates it with a keyed digest.
 	Origins       string `json:"origins,omitempty"`
-	OriginsDigest string `json:"origins_seal,omitempty"`
+	OriginsDigest string `json:"origins_digest,omitempty"`
 
 	// RealProject is the current path of Dir's project, with symbolic links resolved. Standing approvals use it.
 	RealProject string `json:"real_project,omitempty"`

@@ -44,9 +44,9 @@ func listOperations() []operation {
 
 		{pattern: "POST /v1/messages/count_tokens", api: dialect.Messages, free: "count_tokens", noCalls: true},
 		{pattern: "POST /v1/responses/input_tokens", api: dialect.Responses, free: "count_tokens", noCalls: true},
-		{pattern: "GET /v1/responses/*", api: dialect.Responses, free: "stored_answer", noModel: true},
+		{pattern: "GET /v1/responses/*", api: dialect.Responses, free: "stored_response", noModel: true},
 
-		unparsedOperation("DELETE /v1/responses/*", dialect.Responses, "stored_answer"),
+		unparsedOperation("DELETE /v1/responses/*", dialect.Responses, "stored_response"),
 		unparsedOperation("POST /v1/conversations", dialect.Responses, freeConversations),
 		unparsedOperation("* /v1/conversations/*", dialect.Responses, freeConversations),
 		unparsedOperation("POST /v1/moderations", dialect.Chat, freeModerations),

@@ -25,7 +25,7 @@ func TestOperations_AreEvaluatedAndRecorded(t *testing.T) {
 		hasCalls        bool
 	}{
 		{"/v1/responses/compact", requestBody("m", ""), "responses", 70, true},
-		{"/v1/responses/resp_1", "", "stored_answer", 0, true},
+		{"/v1/responses/resp_1", "", "stored_response", 0, true},
 		{"/v1/responses/input_tokens", requestBody("m", ""), "count_tokens", 0, false},
 		{"/v1/conversations", `{"items":["hello"]}`, "conversations", 0, false},
 		{"/v1/moderations", `{"input":"hello"}`, "moderations", 0, false},

@@ -29,7 +29,7 @@ const (
 type Token struct {
 	ID          string    `json:"id"`                    // start of the secret's digest
 	Agent       string    `json:"agent"`                 // see [policy.Call]
-	Dir         string    `json:"folder"`                // tool calls are evaluated as if they ran there
+	Dir         string    `json:"dir"`                   // tool calls are evaluated as if they ran there
 	Passthrough string    `json:"passthrough,omitempty"` // the only backend that gets the client's own credentials
 	Created     time.Time `json:"created"`
 

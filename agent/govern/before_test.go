@@ -160,7 +160,7 @@ func FuzzEvent(f *testing.F) {
 		att.Pending.Data.Step()
 		again := func() (*policy.Ruling, *store.LogLine) { return att.Ruling, att.Line }
 		_, _ = record.New(h.Home).Finish(t.Context(), c, record.Result{Failed: e.Failed, Output: e.Response}, again)
-		governtest.TamperWithStore(t, h, "DELETE FROM outbox; DELETE FROM answers")
+		governtest.TamperWithStore(t, h, "DELETE FROM outbox; DELETE FROM responses")
 	})
 }
 

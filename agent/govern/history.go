@@ -23,7 +23,7 @@ type PastText struct {
 
 // ExpectHistory notes that a session continues an earlier one, so that [Governor.LoadHistory] must find a history.
 func (g *Governor) ExpectHistory(ctx context.Context, session record.Session) error {
-	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
+	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "session start"}
 	return g.runTracked(ctx, event, func(ctx context.Context, p *pipeline) error {
 		return p.tracker.ExpectHistory(ctx, session.ID)
 	})

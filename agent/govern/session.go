@@ -13,7 +13,7 @@ import (
 // Begin returns a warning for the user of a new session if the region does not accept records. An integration need not
 // call it.
 func (g *Governor) Begin(ctx context.Context, session record.Session) (warning string, err error) {
-	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
+	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "session start"}
 	err = g.runLogged(ctx, event, func(ctx context.Context, p *pipeline) error {
 		p.recorder.StoreOverdue(ctx, time.Now()) // there may be no service to do it
 		if err := p.home.Outbox().SubmitNow(ctx); err != nil {

@@ -51,7 +51,7 @@ func OpenDefault() (*Home, error) {
 }
 
 // lockStandalone is held while a process gives a home to an agent.
-const lockStandalone = "alone.lock"
+const lockStandalone = "standalone.lock"
 
 // OpenStandalone opens a home for one agent; see [settings.OpenStandalone]. If the home had another agent, as before a
 // container got a new invitation, the records that wait pass to the new one.

@@ -68,7 +68,7 @@ type Report struct {
 	LowestReputation float64 `json:"lowest_reputation"`
 
 	// Missing counts the calls in each directory that does not exist. They were evaluated without files.
-	Missing       map[string]int `json:"missing_folders"`
+	Missing       map[string]int `json:"missing_dirs"`
 	Rules         []*RuleCount   `json:"rules"` // the most frequent first
 	Interruptions []Interruption `json:"interruptions,omitempty"`
 }
@@ -85,7 +85,7 @@ type RuleCount struct {
 type Interruption struct {
 	Replayed
 	Time    string `json:"time"`
-	Dir     string `json:"folder"`
+	Dir     string `json:"dir"`
 	Tool    string `json:"tool"`
 	Command string `json:"command"` // or all arguments, as JSON
 	Part    string `json:"part"`    // what the rule matched

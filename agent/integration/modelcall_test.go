@@ -74,7 +74,7 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 		}
 	}
 	checkDigest(t, h, proofs[0], string(m.Body))
-	response := responses[0].meta("inference").(map[string]any)["answer"]
+	response := responses[0].meta("inference").(map[string]any)["response"]
 	checkDigest(t, h, recordedProof{data: map[string]any{"input": response}}, string(okResponse().Body))
 	checkBundles(t, n.Document, n.URL, responses[0])
 	log := homefile.Encode(governtest.LogLines(t, h))
@@ -86,7 +86,7 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 	wantSameAsLog(t, h, proofs, 8, "")
 	governtest.TamperWithStore(t, h, `UPDATE log SET line = replace(line, '"cost":15450', '"cost":1')
 		WHERE position = (SELECT min(position) FROM log WHERE line LIKE '%"cost":15450%')`)
-	wantSameAsLog(t, h, proofs, 7, "answer")
+	wantSameAsLog(t, h, proofs, 7, "response")
 }
 
 // TestModelCall_HasOneResponseDespiteConcurrencyAndCrash checks that each request has exactly one response in the

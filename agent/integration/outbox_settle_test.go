@@ -107,7 +107,7 @@ var refusals = []refusal{
 	},
 	{
 		code:    pci.RejectFateViolation,
-		reasons: "fate-below-min effects-not-judged",
+		reasons: "fate-below-min effects-not-evaluated",
 		entry:   true,
 		alone:   isRecorded,
 	},

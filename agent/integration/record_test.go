@@ -281,10 +281,10 @@ func TestRecord_FailingChecksCostNoReputation(t *testing.T) {
 	if got, want := summarize(proofs), strings.Repeat("computing=failed ", red)+strings.Repeat("computing=done ", 2)+"computing=done"; got != want {
 		t.Fatalf("the ledger has %s, want %d failed calls and 3 others", got, red)
 	}
-	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"previous":"failed"`) || !strings.Contains(text, "red output") || strings.Contains(text, "TestCart") {
+	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"previous":"failed"`) || !strings.Contains(text, "failed check") || strings.Contains(text, "TestCart") {
 		t.Errorf("a red result is recorded as %s, want a failed observation without the output", text)
 	}
-	if r := governtest.LogLines(t, h)[0]; r.Result != store.ResultFailed || r.Wasted != "red output" {
+	if r := governtest.LogLines(t, h)[0]; r.Result != store.ResultFailed || r.Wasted != "failed check" {
 		t.Errorf("the log has %+v, want a failure with red output", r)
 	}
 

@@ -24,13 +24,13 @@ func (s *Store) nameOfRepository(path string) string { return s.home.KeyedDigest
 
 // saveProjectDir stores the directory of a project on this machine, for [Store.projectDir].
 func (s *Store) saveProjectDir(dir string) error {
-	path := s.home.Path(dirMemory, homefile.KeyOf(s.projectName(dir))+".folder")
+	path := s.home.Path(dirMemory, homefile.KeyOf(s.projectName(dir))+".dir")
 	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(dir), "/.git")))
 }
 
 // projectDir returns the directory of the project with a [Store.projectName], or "" if this machine has not kept it.
 func (s *Store) projectDir(name string) string {
-	dir, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".folder"))
+	dir, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".dir"))
 	return string(dir)
 }
 

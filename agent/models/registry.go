@@ -26,9 +26,9 @@ type Target struct {
 	// Price is nil if it is unknown. Edge and local are free by default.
 	Price *Price `json:"price,omitempty"`
 	// Weights is sha256:HEX of the GGUF file, ollama:HEX of Ollama's manifest, or "" if unknown.
-	Weights string `json:"weights,omitempty"`
-	Context int64  `json:"context,omitempty"` // in tokens; 0 if unknown
-	Cuts    bool   `json:"cuts,omitempty"`    // the backend silently cuts a prompt that exceeds Context
+	Weights   string `json:"weights,omitempty"`
+	Context   int64  `json:"context,omitempty"`   // in tokens; 0 if unknown
+	Truncates bool   `json:"truncates,omitempty"` // the backend silently cuts a prompt that exceeds Context
 	// Closes says that the backend silently closes a connection after a stream, so the next request on it would fail.
 	Closes bool `json:"-"`
 	// MaxOutput is the number of tokens to assume for a response if the request sets no limit.
@@ -48,7 +48,7 @@ type Skipped struct {
 // messages first, so its count of the input can be far below the context. A token is therefore assumed to have only
 // three bytes.
 func (t *Target) MayHaveCut(textBytes, inputTokens int64) bool {
-	return t.Cuts && max(textBytes/3, inputTokens+1) >= t.Context
+	return t.Truncates && max(textBytes/3, inputTokens+1) >= t.Context
 }
 
 // maxOutputDefault is [Target.MaxOutput] if the file has none, and the context is not smaller.
@@ -338,11 +338,11 @@ func (r *Registry) buildTarget(backend Backend, surveyed *survey, model string) 
 		Backend:   backend,
 		Model:     model,
 		Context:   cmp.Or(found.context, entry.Context),
-		Cuts:      localOllama,
+		Truncates: localOllama,
 		Transport: r.transportTo(backend),
 	}
 	t.Closes = surveyed.kind == llamaCpp
-	if t.Cuts {
+	if t.Truncates {
 		t.Context = cmp.Or(t.Context, ollamaContextMin)
 	}
 

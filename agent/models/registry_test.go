@@ -60,14 +60,14 @@ func TestRoute_DescribesTargets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := fmt.Sprintf("%v %q %d %v %d", all[0].Price, all[0].Weights, all[0].Context, all[0].Cuts, all[0].MaxOutput); got != want {
+		if got := fmt.Sprintf("%v %q %d %v %d", all[0].Price, all[0].Weights, all[0].Context, all[0].Truncates, all[0].MaxOutput); got != want {
 			t.Errorf("%s has %s, want %s", name, got, want)
 		}
 	}
 }
 
 func TestTarget_MayHaveCut(t *testing.T) {
-	small, refuses := Target{Context: 4096, Cuts: true}, Target{Context: 4096}
+	small, refuses := Target{Context: 4096, Truncates: true}, Target{Context: 4096}
 	if small.MayHaveCut(12_000, 3000) || !small.MayHaveCut(50_000, 900) || !small.MayHaveCut(9000, 4095) || refuses.MayHaveCut(50_000, 4096) {
 		t.Error("want a mark for a long request or a full context, and only if the backend cuts")
 	}

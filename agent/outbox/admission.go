@@ -49,7 +49,7 @@ type admission struct {
 	Attended bool `json:"attended,omitempty"` // the region checks each click, so this needs no MAC
 
 	Who    *effect.Who `json:"who,omitempty"`
-	WhoMAC string      `json:"seal,omitempty"` // authenticates Who; see [Outbox.identityMAC]
+	WhoMAC string      `json:"who_mac,omitempty"` // authenticates Who; see [Outbox.identityMAC]
 }
 
 // CheckAdmitted returns an error if the region rejects all records of an agent until a person intervenes. The error

@@ -44,14 +44,14 @@ type chainState struct {
 	Tip      wire.Tip                 `json:"tip"`
 	Renamed  string                   `json:"renamed,omitempty"`  // session that continues this one
 	Outdated bool                     `json:"outdated,omitempty"` // tip and policy must be read from the region
-	Results  map[string]callResult    `json:"endings,omitempty"`  // of calls that are or may become the tip
-	Proofs   map[uint64][]store.Proof `json:"begun,omitempty"`    // of rejected items that await a stand-in
+	Results  map[string]callResult    `json:"results,omitempty"`  // of calls that are or may become the tip
+	Proofs   map[uint64][]store.Proof `json:"proofs,omitempty"`   // of rejected items that await a stand-in
 	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
 	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
 
 	Tries    int           `json:"tries,omitempty"`    // re-signed rounds since the last finished item
 	Replaced []uint64      `json:"replaced,omitempty"` // items that get a stand-in
-	Fallback fallbackState `json:"retreat,omitempty"`
+	Fallback fallbackState `json:"fallback,omitempty"`
 }
 
 // fallbackState tracks whether a queue has fallen back to a new session, because the region refused even a stand-in.

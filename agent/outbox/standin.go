@@ -174,9 +174,9 @@ func withholdRefusedAttachments(
 		fields["input"] = input.PrivateFields()
 	}
 
-	directories := attachment.Find(all, data.At("folders"))
+	directories := attachment.Find(all, data.At("directories"))
 	if directories != nil && (refusesInput || !slices.Contains(attachments, *directories)) {
-		delete(fields, "folders")
+		delete(fields, "directories")
 		attachments = slices.DeleteFunc(attachments, func(t attachment.Attachment) bool { return t == *directories })
 	}
 	return attachments

@@ -27,7 +27,7 @@ type StepData struct {
 	Reason       string           `json:"reason,omitempty"`
 	Tool         string           `json:"tool,omitempty"`
 	Input        json.RawMessage  `json:"input,omitempty"`
-	Directories  json.RawMessage  `json:"folders,omitempty"`
+	Directories  json.RawMessage  `json:"directories,omitempty"`
 	Effects      []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
 	Targets      effect.Targets   `json:"targets,omitzero"`
 	Cleared      []string         `json:"cleared,omitempty"`      // ids of the conditions that were false
@@ -119,7 +119,8 @@ func parseCallResult(data pci.Value) callResult {
 		return callResult{Result: meta.Result}
 	case store.ResultDone:
 		replied := meta.Inference != nil && meta.Inference.ModelResponse != nil
-		return callResult{Result: meta.Result, Flawed: replied && (meta.Inference.Cut || meta.Inference.BadArguments)}
+		isFlawed := replied && (meta.Inference.Truncated || meta.Inference.BadArguments)
+		return callResult{Result: meta.Result, Flawed: isFlawed}
 	default:
 		return callResult{}
 	}

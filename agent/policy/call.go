@@ -20,7 +20,7 @@ import (
 const EventMCP = "tools/call"
 
 // EventGateway is [Call.Event] for the gateway, which finds the call in a model's response.
-const EventGateway = "model's answer"
+const EventGateway = "model response"
 
 // ContextBytesMax limits [Call.Context], as JSON.
 const ContextBytesMax = 4 << 10

@@ -191,7 +191,7 @@ func (e *Evaluator) analyzeAsLeader(about *subject, signed []effect.Effect, sent
 		To          string          `json:"to"`
 		Tool        string          `json:"tool,omitempty"`
 		Input       json.RawMessage `json:"input,omitempty"`
-		Directories json.RawMessage `json:"folders,omitempty"`
+		Directories json.RawMessage `json:"directories,omitempty"`
 		Effects     []effect.Effect `json:"effects,omitzero"`
 	}{
 		To: "computing", Tool: about.Tool, Effects: signed,

@@ -113,8 +113,8 @@ func (ev *evaluation) applySharedRules(findings []guard.Finding) {
 	ruled.Shared = inProof.Verdict
 	ruled.Forbidden = inProof.Forbidden
 
-	for _, i := range inProof.Trials {
-		ruled.Trials = append(ruled.Trials, &rules[i])
+	for _, i := range inProof.AuditRules {
+		ruled.AuditRules = append(ruled.AuditRules, &rules[i])
 	}
 	for _, i := range inProof.Counted {
 		rule := &rules[i]

@@ -76,7 +76,7 @@ func TestLayers_CostlyTrialRuleDoesNotAffectVerdict(t *testing.T) {
 
 	got := evaluator.Simulate(governtest.CallWithID(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), policy.Environment{})
 	check.Equal(t, got.Verdict, effect.Allow)
-	check.Equal(t, len(got.Trials), 1)
+	check.Equal(t, len(got.AuditRules), 1)
 }
 
 func TestLayers_EnforceSignedLimitThatRegionLacks(t *testing.T) {

@@ -37,14 +37,14 @@ type Ruling struct {
 	NeedsLicense bool
 
 	// These come from the rules of the federation and the region alone, so they may go into a proof.
-	Shared  effect.Verdict // what the region will say, if the call is within its limits
-	Effects []effect.Effect
-	Cleared []string         // ids of the conditions that are false, sorted
-	Amounts map[string]int64 // the arguments that Counted adds up, in millionths
-	Counted []*effect.Rule   // toward whose limits the call counts
-	Trials  []*effect.Rule   // in audit mode, which would have denied or asked
-	Sent    Disclosure
-	Tier    budget.Tier // of the call's session
+	Shared     effect.Verdict // what the region will say, if the call is within its limits
+	Effects    []effect.Effect
+	Cleared    []string         // ids of the conditions that are false, sorted
+	Amounts    map[string]int64 // the arguments that Counted adds up, in millionths
+	Counted    []*effect.Rule   // toward whose limits the call counts
+	AuditRules []*effect.Rule   // in audit mode, which would have denied or asked
+	Sent       Disclosure
+	Tier       budget.Tier // of the call's session
 
 	// ClearedByTime says that the leader will evaluate a condition that is false now, but may hold by the time the call
 	// is recorded.

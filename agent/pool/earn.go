@@ -30,7 +30,7 @@ const (
 // Earning is what one owner's agents have paid and used, in millionths of a credit.
 type Earning struct {
 	Owner     string `json:"owner"`
-	Responses int64  `json:"answers"`
+	Responses int64  `json:"responses"`
 	Paid      int64  `json:"paid_micro"`
 	Used      int64  `json:"used_micro"`
 }

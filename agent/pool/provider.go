@@ -204,7 +204,7 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 	}
 
 	_ = write(stream, last)
-	p.cfg.Log.Info("answered", "agent", caller.Agent, "license", license.Number, "bytes", len(sent),
+	p.cfg.Log.Info("served", "agent", caller.Agent, "license", license.Number, "bytes", len(sent),
 		"whole", !last.Broken, "credits", market.FormatCredits(draft.Cost))
 	return nil
 }

@@ -63,7 +63,7 @@ type unusedSession struct{ agent, id string }
 // NewLine returns the log line that records a call's ruling, without its input. The result gets a second line.
 func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLine {
 	var trials []string
-	for _, rule := range ruled.Trials {
+	for _, rule := range ruled.AuditRules {
 		trials = append(trials, rule.Name)
 	}
 
@@ -89,7 +89,7 @@ func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLi
 		Decision:     ruled.Verdict,
 		Rule:         ruled.Rule,
 		Message:      ruled.Explanation(),
-		Trials:       trials,
+		AuditRules:   trials,
 		Part:         ruled.Part,
 	}
 }

@@ -23,7 +23,7 @@ func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.A
 	}
 
 	began := time.Now()
-	call := &policy.Call{Agent: agent, Session: "audits", Tool: ToolAudit, Event: "audit of an answer"}
+	call := &policy.Call{Agent: agent, Session: "audits", Tool: ToolAudit, Event: "response audit"}
 	ruled := &policy.Ruling{Verdict: effect.Allow, Effects: []effect.Effect{}}
 	line := NewLine(call, ruled, began)
 	line.Audit = verdict

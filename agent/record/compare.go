@@ -111,7 +111,7 @@ func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
 	case proof.Verdict != "" && contradictsVerdict(record, proof.Verdict):
 		return "verdict"
 	case record.Response != nil && proof.response != "" && proof.response != ResponseDigest(record.Response):
-		return "answer"
+		return "response"
 	}
 	return ""
 }

@@ -96,7 +96,7 @@ func TestCompare_BindsRecordToProof(t *testing.T) {
 		"another digest":   {func(p *LogFacts) { p.Digest = "other" }, "call or decision"},
 		"no click":         {func(p *LogFacts) { p.Click = false }, "approval"},
 		"another result":   {func(p *LogFacts) { p.Result = store.ResultFailed }, "result"},
-		"another response": {func(p *LogFacts) { p.response = "other" }, "answer"},
+		"another response": {func(p *LogFacts) { p.response = "other" }, "response"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			proof := matching

@@ -29,20 +29,20 @@ type Pending struct {
 	Call         string          `json:"call,omitempty"`    // the CLI's id of the call
 	Owner        string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
 	Transcript   string          `json:"transcript,omitempty"`
-	InputChanged bool            `json:"changed,omitempty"`      // another hook changed the input
-	Overdue      bool            `json:"overdue,omitempty"`      // it has a record; see [Recorder.StoreOverdue]
-	Private      bool            `json:"private,omitempty"`      // the result may have the words of a memory
-	SendsOutput  bool            `json:"sends_output,omitempty"` // even if the record is not a full one
-	ViolatedRule string          `json:"against,omitempty"`      // rule that forbids the call
-	Tier         string          `json:"tier,omitempty"`         // see [store.Item.Tier]
-	Data         outbox.StepData `json:"data"`                   // data of the transition to computing
+	InputChanged bool            `json:"changed,omitempty"`       // another hook changed the input
+	Overdue      bool            `json:"overdue,omitempty"`       // it has a record; see [Recorder.StoreOverdue]
+	Private      bool            `json:"private,omitempty"`       // the result may have the words of a memory
+	SendsOutput  bool            `json:"sends_output,omitempty"`  // even if the record is not a full one
+	ViolatedRule string          `json:"violated_rule,omitempty"` // rule that forbids the call
+	Tier         string          `json:"tier,omitempty"`          // see [store.Item.Tier]
+	Data         outbox.StepData `json:"data"`                    // data of the transition to computing
 
 	Noisy *injection.NoisyTargets `json:"noisy,omitempty"`
 
-	Request     json.RawMessage `json:"request,omitempty"`  // the approval request of a call that was submitted ahead
-	Checked     []string        `json:"checked,omitempty"`  // the rules for which it was submitted ahead
-	MatchDigest string          `json:"gist,omitempty"`     // only at the gateway; see [matchDigest]
-	Arguments   []string        `json:"arguments,omitzero"` // only at the gateway; see [argumentDigests]
+	Request     json.RawMessage `json:"request,omitempty"`      // approval request of a call submitted ahead
+	Checked     []string        `json:"checked,omitempty"`      // the rules for which it was submitted ahead
+	MatchDigest string          `json:"match_digest,omitempty"` // only at the gateway; see [matchDigest]
+	Arguments   []string        `json:"arguments,omitzero"`     // only at the gateway; see [argumentDigests]
 
 	Model *wire.Inference     `json:"model,omitempty"` // only of a model call
 	Lost  *wire.ModelResponse `json:"lost,omitempty"`  // recorded if the gateway is killed before the response ends

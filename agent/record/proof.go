@@ -178,7 +178,7 @@ func (r *Recorder) newCallMeta(att *Attempt) wire.CallMeta {
 
 	addToolToMeta(call, &meta)
 	if call.Dir != "" {
-		meta.Dir = r.home.KeyedDigest("folder", filepath.Clean(call.Dir))
+		meta.Dir = r.home.KeyedDigest("dir", filepath.Clean(call.Dir))
 	}
 	if r.home.Config.Mode == settings.Observe {
 		meta.Mode = settings.Observe

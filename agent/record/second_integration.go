@@ -104,7 +104,7 @@ func matchDigest(active *settings.Settings, tool string, input pci.Value) string
 	if input.Kind() != pci.ObjectKind {
 		fields[""] = input
 	}
-	return active.KeyedDigest("gist", string(homefile.Marshal([]any{tool, fields})))
+	return active.KeyedDigest("match", string(homefile.Marshal([]any{tool, fields})))
 }
 
 // supersedeGatewayCall records the gateway's pending call as blocked, if a hook does not simply allow it. The hook's

@@ -24,9 +24,9 @@ import (
 // Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted
 // in a proof.
 const (
-	wastedFailedCheck = "red output" // a check failed, although its command reported no failure
-	wastedRepeated    = "repeated"   // an earlier call had the same input and the same result
-	wastedReverted    = "reverted"   // an edit undoes an earlier one
+	wastedFailedCheck = "failed check" // a check failed, although its command reported no failure
+	wastedRepeated    = "repeated"     // an earlier call had the same input and the same result
+	wastedReverted    = "reverted"     // an edit undoes an earlier one
 )
 
 const (

@@ -48,8 +48,8 @@ type Config struct {
 	Keep    string `json:"keep,omitempty"`    // how long records are kept, such as "90d"; "": forever
 	Archive string `json:"archive,omitempty"` // directory of the backup that must have them first, or "none"
 
-	Standalone bool `json:"alone,omitempty"` // the home has no user; see [OpenStandalone]
-	Local      bool `json:"local,omitempty"` // the home began with [MakeLocal]; see [Settings.IsLocal]
+	Standalone bool `json:"standalone,omitempty"` // the home has no user; see [OpenStandalone]
+	Local      bool `json:"local,omitempty"`      // the home began with [MakeLocal]; see [Settings.IsLocal]
 }
 
 // withDefaults returns the configuration with a default in each empty field that has one.

@@ -97,7 +97,7 @@ func (r *request) validate() error {
 			"prompt requires session and prompt; end requires session")
 	}
 	if r.call.Dir != "" && !filepath.IsAbs(r.call.Dir) {
-		return fmt.Errorf("invalid folder %.40q: must be an absolute path", r.call.Dir)
+		return fmt.Errorf("invalid dir %.40q: must be an absolute path", r.call.Dir)
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 		r.call.ID, err = parseString(value, textBytesMax)
 	case "tool":
 		r.call.Tool, err = parseString(value, textBytesMax)
-	case "folder":
+	case "dir":
 		r.call.Dir, err = parseString(value, textBytesMax)
 	case "text":
 		r.text, err = parseString(value, maskBytesMax)

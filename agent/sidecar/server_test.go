@@ -132,7 +132,7 @@ func TestServe_DeniesMalformedLines(t *testing.T) {
 		{head + `,"input":"\ud800"}`, "7", `"input"`},
 		{head + `,"declared":{"does":"pays","does":"reads"}}`, "7", `"declared"`},
 		{head + `,"declared":{"do":"pays"}}`, "7", `"declared"`},
-		{head + `,"folder":"here"}`, "7", "absolute"},
+		{head + `,"dir":"here"}`, "7", "absolute"},
 		{head + `,"agent":7}`, "7", "must be a string"},
 		{head + `,"agent":"` + strings.Repeat("a", textBytesMax) + `"}`, "7", "must be a string"},
 		{`{"id":7,"op":"approve"}`, "7", "begin, bundle, finish, end or mask"},
@@ -297,7 +297,7 @@ func startServing(ctx context.Context, r governor, out io.Writer) (send func(str
 func TestServe_LimitsRunningCalls(t *testing.T) {
 	inputs := map[int]string{runningMax: "{}"}
 	if check.E2EEnabled() {
-		large := "{}," + strings.Repeat(" ", lineBytesMax-200) + `"folder":"/"` // blanks are quick to read
+		large := "{}," + strings.Repeat(" ", lineBytesMax-200) + `"dir":"/"` // blanks are quick to read
 		inputs[heldBytesMax/lineBytesMax] = large
 	}
 
@@ -364,7 +364,7 @@ func TestServe_AppliesBackpressureIfParentDoesNotRead(t *testing.T) {
 }
 
 func FuzzRequest(f *testing.F) {
-	f.Add([]byte(`{"id":1,"op":"begin","session":"s","call":"c","tool":"t","input":{"a":1.5},"folder":"/","declared":{"does":"pays"}}`))
+	f.Add([]byte(`{"id":1,"op":"begin","session":"s","call":"c","tool":"t","input":{"a":1.5},"dir":"/","declared":{"does":"pays"}}`))
 	f.Add([]byte(finishLine("s", "c", `"output":[null]`)))
 	f.Add([]byte(`{"id":1,"op":"mask","text":"a"}`))
 	f.Fuzz(func(t *testing.T, line []byte) {

@@ -57,14 +57,14 @@ type Response struct {
 
 // Response returns the latest response to the message with a key.
 func (tx *Tx) Response(key string) Response {
-	found := tx.queryRow("SELECT record, said FROM answers WHERE key = ?", key)
+	found := tx.queryRow("SELECT record, summary FROM responses WHERE key = ?", key)
 	return Response{Record: found.text(0), Summary: found.text(1)}
 }
 
 // PutResponse remembers a response, and forgets the oldest one if there are too many.
 func (tx *Tx) PutResponse(key string, a Response) {
-	tx.exec("REPLACE INTO answers VALUES (?, ?, ?)", key, a.Record, a.Summary)
-	tx.exec("DELETE FROM answers WHERE rowid <= last_insert_rowid() - ?", int64(responsesKept))
+	tx.exec("REPLACE INTO responses VALUES (?, ?, ?)", key, a.Record, a.Summary)
+	tx.exec("DELETE FROM responses WHERE rowid <= last_insert_rowid() - ?", int64(responsesKept))
 }
 
 // Turn returns the turn for the next event of a CLI session. If the last turn is over, it is a new one. If the stored

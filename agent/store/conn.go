@@ -26,7 +26,7 @@ CREATE TABLE log (position INTEGER PRIMARY KEY, line TEXT NOT NULL); -- position
 CREATE TABLE pending (record TEXT NOT NULL, session TEXT NOT NULL, key TEXT NOT NULL, call TEXT NOT NULL,
 	offered TEXT, UNIQUE (key, record));
 CREATE INDEX pending_offered ON pending (offered) WHERE offered NOTNULL;
-CREATE TABLE answers (key TEXT NOT NULL UNIQUE, record TEXT NOT NULL, said TEXT NOT NULL);
+CREATE TABLE responses (key TEXT NOT NULL UNIQUE, record TEXT NOT NULL, summary TEXT NOT NULL);
 CREATE TABLE earlier (session TEXT NOT NULL, record TEXT NOT NULL, key TEXT NOT NULL, tool TEXT NOT NULL,
 	millis INTEGER NOT NULL, args TEXT NOT NULL, result TEXT NOT NULL, UNIQUE (record, session));
 CREATE INDEX earlier_session ON earlier (session);

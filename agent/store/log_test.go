@@ -25,7 +25,7 @@ func TestStore_DeletesOldestLinesAndResponses(t *testing.T) {
 
 		tx.PutResponse("old", Response{Record: "r"})
 		tx.PutResponse("kept", Response{Record: "r"})
-		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(responsesKept))
+		tx.exec("INSERT INTO responses (rowid, key, record, summary) VALUES (?, '', '', '')", int64(responsesKept))
 		tx.PutResponse("new", Response{Record: "r"})
 		if old, kept := tx.Response("old"), tx.Response("kept"); old.Record != "" || kept.Record == "" {
 			t.Errorf("the two oldest answers are %v and %v, want only the second", old, kept)

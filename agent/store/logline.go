@@ -29,7 +29,7 @@ type LogLine struct {
 	At           string              `json:"at,omitempty"`
 	Agent        string              `json:"agent,omitempty"` // agent CLI, such as "claude-code"
 	Version      string              `json:"agent_version,omitempty"`
-	Dir          string              `json:"folder,omitempty"`
+	Dir          string              `json:"dir,omitempty"`
 	Project      string              `json:"project,omitempty"`
 	Session      string              `json:"session,omitempty"`      // session of the CLI
 	Conversation string              `json:"conversation,omitempty"` // if the application has named it
@@ -51,8 +51,8 @@ type LogLine struct {
 	Decision     effect.Verdict      `json:"decision,omitempty"`
 	Observed     bool                `json:"observed,omitempty"` // the decision was not enforced
 	Rule         string              `json:"rule,omitempty"`
-	Trials       []string            `json:"trials,omitempty"` // rules on trial that would have applied
-	Part         string              `json:"part,omitempty"`   // part of the call that the rule matched
+	AuditRules   []string            `json:"audit_rules,omitempty"` // rules on trial that would have applied
+	Part         string              `json:"part,omitempty"`        // part of the call that the rule matched
 	Message      string              `json:"message,omitempty"`
 	PendingID    string              `json:"waiting,omitempty"` // id for `bizra approve`
 	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
@@ -63,11 +63,11 @@ type LogLine struct {
 	ApprovedBy string              `json:"approved_by,omitempty"` // the person who signed
 	Standing   bool                `json:"standing,omitempty"`    // the approval is for the rule, in the whole project
 	Result     string              `json:"result,omitempty"`
-	Wasted     string              `json:"wasted,omitempty"`  // "red output", "repeated" or "reverted"
-	Millis     int64               `json:"took_ms,omitempty"` // time from the decision to the result
-	Ran        json.RawMessage     `json:"ran,omitempty"`     // input that ran, if another hook changed it
-	Response   *wire.ModelResponse `json:"answer,omitempty"`  // of a model
-	Failure    string              `json:"failure,omitempty"` // why the model gave no response
+	Wasted     string              `json:"wasted,omitempty"`   // "failed check", "repeated" or "reverted"
+	Millis     int64               `json:"took_ms,omitempty"`  // time from the decision to the result
+	Ran        json.RawMessage     `json:"ran,omitempty"`      // input that ran, if another hook changed it
+	Response   *wire.ModelResponse `json:"response,omitempty"` // of a model
+	Failure    string              `json:"failure,omitempty"`  // why the model gave no response
 	Proofs     []Proof             `json:"proofs,omitempty"`
 
 	// Overruled is what this machine had decided about a call that the region then denied. The proof covers that.

@@ -355,12 +355,12 @@ func initRegion(ts *testscript.TestScript, neg bool, args []string) {
 	printed := must(voter.StdoutPipe())
 	ts.Check(voter.Start())
 
-	var notice struct{ Line string }
+	var notice struct{ Code string }
 	if err := json.NewDecoder(printed).Decode(&notice); err != nil {
 		explain(voter, errors.Join(err, voter.Wait()))
 	}
 
-	login := bizra("login", notice.Line, "--operator-key", "operator.key")
+	login := bizra("login", notice.Code, "--operator-key", "operator.key")
 	out, loginErr := login.Output()
 	explain(voter, errors.Join(voter.Process.Signal(os.Interrupt), voter.Wait()))
 	explain(login, loginErr)

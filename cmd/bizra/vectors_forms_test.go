@@ -260,7 +260,7 @@ func (f *forger) addOutcomeCases() {
 			`"fidelity":{"by":"leader","reason":"c","score":1.0},"transparency":{"by":"region","reason":"d","score":null}},"threshold":0.95},"from":"computing"`,
 		`"kind":"proof"`,
 		`"input_analysis":{"amounts":[{"argument":"amount","millionths":-1}],"cleared":["a#1","b#1"],"dry_run":true,"effects":[` + added + `],` +
-			`"gap":"folders","guard":"1","held":["c#1"],"policy":"0123456789abcdef","read_only":true},"kind":"proof"`,
+			`"gap":"directories","guard":"1","held":["c#1"],"policy":"0123456789abcdef","read_only":true},"kind":"proof"`,
 		`"ntu":null`,
 		`"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
 		`"ruling":null`,
@@ -285,7 +285,7 @@ func (f *forger) addOutcomeCases() {
 		slices.Concat([]string{"labels out of order", "entry"}, full, []string{`"large"`, `"small"`}),
 		slices.Concat([]string{"a label twice", "entry"}, full, []string{`"large"`, `"production"`}),
 		slices.Concat([]string{"a request that expires at 0", "entry"}, full, []string{`"rule":`, `"expires":0,"rule":`}),
-		{"an empty list of trials", "entry", `"code":0`, `"code":0,"trials":[]`},
+		{"an empty list of trials", "entry", `"code":0`, `"code":0,"audit_rules":[]`},
 		{"a refused proof", "", `"code":0`, `"code":13`},
 		{"an unknown reject code", "entry", `"code":0`, `"code":105`},
 		{"an integer with a point", "entry", `"code":0`, `"code":0.0`},

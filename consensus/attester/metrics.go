@@ -60,7 +60,7 @@ type gauge[S any] struct {
 }
 
 // newStatusMetrics defines the metrics for this region, and those for each other region, whose name is in the label
-// "of".
+// "origin".
 func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(metricsPrefix+"_"+name, help, labels, nil)
@@ -76,37 +76,38 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 				func(s *attest.MachineStatus) int64 { return s.Size },
 			},
 			{
-				desc("seals_waiting", "Number of this region's checkpoints that have no certificate yet."),
+				desc("checkpoints_uncertified", "Number of this region's checkpoints that have no certificate yet."),
 				func(s *attest.MachineStatus) int64 { return int64(s.Waiting) },
 			},
 		},
 		regions: []gauge[attest.RegionStatus]{
 			{
 				desc("voted_entries", "Number of entries in another region's ledger that this region has voted for.",
-					"of"),
+					"origin"),
 				func(r *attest.RegionStatus) int64 { return r.Voted },
 			},
 			{
 				desc("attested_seen_entries",
-					"Number of entries in another region's ledger that are known to be attested.", "of"),
+					"Number of entries in another region's ledger that are known to be attested.", "origin"),
 				func(r *attest.RegionStatus) int64 { return r.Certified },
 			},
 			{
 				desc("checkpoints_waiting", "Number of another region's checkpoints that are "+
-					"waiting for this region's vote.", "of"),
+					"waiting for this region's vote.", "origin"),
 				func(r *attest.RegionStatus) int64 { return int64(r.Waiting) },
 			},
 			{
 				desc("votes_missing", "Number of this region's waiting checkpoints if another region has not "+
-					"cosigned the latest one, or else 0.", "of"),
+					"cosigned the latest one, or else 0.", "origin"),
 				func(r *attest.RegionStatus) int64 { return int64(r.Missing) },
 			},
 			{
-				desc("evidence", "1 if there is evidence that the region equivocated.", "of"),
+				desc("evidence", "1 if there is evidence that the region equivocated.", "origin"),
 				func(r *attest.RegionStatus) int64 { return boolValue(r.Evidence) },
 			},
 			{
-				desc("refused_by", "1 if another region is refusing to cosign a checkpoint from this region.", "of"),
+				desc("refused_by", "1 if another region is refusing to cosign a checkpoint from this region.",
+					"origin"),
 				func(r *attest.RegionStatus) int64 { return boolValue(r.Refuses != "") },
 			},
 		},

@@ -515,7 +515,8 @@ func (f *Follower) applyCheckpoint(w *wireCheckpoint) (advanced bool, err error)
 		}
 		return false, &peerFault{
 			reason: reasonEntry, err: fmt.Errorf("checkpoint %d rejected: %w", unsigned.Number, err),
-			code: RefusedCheckpoint, claim: newClaim("checkpoint "+strconv.FormatInt(unsigned.Number, 10), unsigned.Body()),
+			code:  RefusedCheckpoint,
+			claim: newClaim("checkpoint "+strconv.FormatInt(unsigned.Number, 10), unsigned.Body()),
 		}
 	}
 

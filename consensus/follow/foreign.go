@@ -30,16 +30,16 @@ const (
 
 // Codes of [Refusal].
 const (
-	RefusedSignature  = "signature" // an envelope's signature is wrong
-	RefusedTime       = "time"      // log time goes backward
-	RefusedOutcome    = "outcome"   // replay gives a different result
-	RefusedGenesis    = "genesis"   // the region was bootstrapped with a different document
-	RefusedForm       = "form"      // this program can't parse the entry
-	RefusedUnproven   = "unproven"  // hashes for this region's lock, or vouchers for an imported state, are missing
-	RefusedCheckpoint = "seal"      // replay gives a different root or state
-	RefusedRewritten  = "rewritten" // the region's ledger now differs from entries that this region voted for
-	RefusedPanic      = "panic"     // this program has panicked, and the mirror has stopped; see panic.go
-	RefusedSnapshot   = "snapshot"  // the region has pruned, and no current quorum has certified its snapshot
+	RefusedSignature  = "signature"  // an envelope's signature is wrong
+	RefusedTime       = "time"       // log time goes backward
+	RefusedOutcome    = "outcome"    // replay gives a different result
+	RefusedGenesis    = "genesis"    // the region was bootstrapped with a different document
+	RefusedForm       = "form"       // this program can't parse the entry
+	RefusedUnproven   = "unproven"   // hashes for this region's lock, or vouchers for an imported state, are missing
+	RefusedCheckpoint = "checkpoint" // replay gives a different root or state
+	RefusedRewritten  = "rewritten"  // the region's ledger now differs from entries that this region voted for
+	RefusedPanic      = "panic"      // this program has panicked, and the mirror has stopped; see panic.go
+	RefusedSnapshot   = "snapshot"   // the region has pruned, and no current quorum has certified its snapshot
 )
 
 // codeUnknownVersion is the code of an entry whose state version this program does not know. That is not the region's

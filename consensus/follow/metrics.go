@@ -6,9 +6,9 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 )
 
-// ledgerLabel returns the label "of", which names the region whose ledger a metric describes. The label "region" is
+// ledgerLabel returns the label "origin", which names the region whose ledger a metric describes. The label "region" is
 // left for Prometheus to set to the node's own region.
-func ledgerLabel(region string) prometheus.Labels { return prometheus.Labels{"of": region} }
+func ledgerLabel(region string) prometheus.Labels { return prometheus.Labels{"origin": region} }
 
 type serverMetrics struct {
 	streams     prometheus.Gauge
@@ -24,7 +24,7 @@ func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 		streams:     s.Gauge("streams", "Number of followers currently being served."),
 		entries:     s.Counter("entries_total", "Entries sent to followers."),
 		bytes:       s.Counter("bytes_total", "Bytes of entries sent to followers."),
-		checkpoints: s.Counter("seals_total", "Checkpoints sent to followers."),
+		checkpoints: s.Counter("checkpoints_total", "Checkpoints sent to followers."),
 		ended:       s.Counters("ended_total", "Streams closed, by reason.", "reason"),
 	}
 }
@@ -74,10 +74,10 @@ func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetr
 		Set:     set,
 		entries: set.Counter("entries_total", "Entries received from peers and replayed."),
 		bytes:   set.Counter("bytes_total", "Bytes of entries received from peers."),
-		checkpoints: set.Counter("seals_total",
+		checkpoints: set.Counter("checkpoints_total",
 			"Checkpoints received from peers that matched the replica's checkpoints."),
-		peersLeft: set.Counters("peers_left_total", "Number of times the follower disconnected a peer, by reason.",
-			"reason"),
+		peersLeft: set.Counters("peers_disconnected_total",
+			"Number of times the follower disconnected a peer, by reason.", "reason"),
 		early: set.Counter("early_total", "Number of times an entry from another region was delayed because its "+
 			"log time was more than 10 s ahead of the local clock."),
 		refused: set.Counters("refused_total",

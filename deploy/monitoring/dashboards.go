@@ -87,7 +87,7 @@ func systemHealth() board {
 				unit:     units.Short,
 				now:      true,
 				limits:   below(1),
-				queries:  []query{{`sum by (region) (bizra_raft_leading{region=~"$region"})`, "{{region}}"}},
+				queries:  []query{{`sum by (region) (bizra_raft_is_leader{region=~"$region"})`, "{{region}}"}},
 			},
 			{
 				title:    "Unavailable nodes",
@@ -241,8 +241,8 @@ func systemHealth() board {
 				limits:   above(4),
 				queries: []query{
 					{
-						`max by (region, of) (bizra_attest_votes_missing{region=~"$region"})`,
-						"{{region}} waiting for {{of}}",
+						`max by (region, origin) (bizra_attest_votes_missing{region=~"$region"})`,
+						"{{region}} waiting for {{origin}}",
 					},
 				},
 			},
@@ -292,7 +292,7 @@ func governance() board {
 				unit:     units.Short,
 				now:      true,
 				limits:   above(1),
-				queries:  []query{{`max by (of) (bizra_attest_evidence{region=~"$region"})`, "{{of}}"}},
+				queries:  []query{{`max by (origin) (bizra_attest_evidence{region=~"$region"})`, "{{origin}}"}},
 			},
 			{
 				title: "FATE composite",
@@ -379,7 +379,7 @@ func governance() board {
 				unit:   units.Short,
 				limits: above(1),
 				queries: []query{
-					{`max by (region, of) (bizra_attest_refused_by{region=~"$region"})`, "{{of}} refuses {{region}}"},
+					{`max by (region, origin) (bizra_attest_refused_by{region=~"$region"})`, "{{origin}} refuses {{region}}"},
 				},
 			},
 		},

@@ -129,7 +129,7 @@ func TestRetry_IsChargedOnce(t *testing.T) {
 
 	refund.instance = "two"
 	r.want(refund, "allowed, retry of %d", first)
-	r.want(refund.with("folders", map[string]any{"dir": "/other"}), "allowed, retry of %d", first)
+	r.want(refund.with("directories", map[string]any{"dir": "/other"}), "allowed, retry of %d", first)
 
 	// The rest of the limit is still there, and a retry passes when it is used up.
 	r.want(paymentOf("refund", 10), "allowed")
@@ -252,7 +252,7 @@ func TestRetry_ReusesApprovalOnlyForItsCall(t *testing.T) {
 
 	deletes := fsmrig.EffectsData([]effect.Effect{{Does: effect.Delete, What: effect.Data, Where: effect.Remote}})
 	for _, other := range []payment{
-		refund.withKey("new"), sibling, refund.with("effects", deletes), refund.with("folders", map[string]any{"dir": "/"}),
+		refund.withKey("new"), sibling, refund.with("effects", deletes), refund.with("directories", map[string]any{"dir": "/"}),
 	} {
 		r.want(other.approved(), "denied: approval-spent")
 	}

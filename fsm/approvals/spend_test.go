@@ -248,10 +248,10 @@ func TestBinding_CoversInput(t *testing.T) {
 		fsmrig.WantAccepted(t, c.Approve(fsmrig.DiscardsEdits))
 
 		for name, value := range map[string]any{
-			"input":    "another",
-			"tool":     "shell",
-			"folders":  map[string]any{"dir": "/srv"},
-			"resource": map[string]any{"type": "gpu", "quantity": 8},
+			"input":       "another",
+			"tool":        "shell",
+			"directories": map[string]any{"dir": "/srv"},
+			"resource":    map[string]any{"type": "gpu", "quantity": 8},
 		} {
 			c.CallExpect("approval-differs", found, "approval", fsmrig.CallID(1), name, value)
 		}

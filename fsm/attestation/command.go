@@ -70,7 +70,7 @@ const (
 	RefusedOther           Refusal = "other"       // the lock or the last vote differs at the same size
 	RefusedConsistency     Refusal = "consistency" // the proof does not show that the checkpoint extends the lock
 	RefusedTime            Refusal = "time"        // log time decreases
-	RefusedCheckpoint      Refusal = "seal"        // the region has no such checkpoint, or its body differs
+	RefusedCheckpoint      Refusal = "checkpoint"  // the region has no such checkpoint, or its body differs
 	RefusedNoEvidence      Refusal = "no-evidence" // the evidence does not show contradicting checkpoints
 	RefusedLocks           Refusal = "locks"       // the region has not taken over the locks on the origin
 	RefusedKeys            Refusal = "keys"        // this region needs new keys, see [Own]

@@ -100,9 +100,9 @@ func (c *Call) Read(data *pci.Object) {
 
 	// Only the leader reads the call's working directories, to analyze its input. They are usually the digest of an
 	// attachment.
-	folders, hasFolders := data.Any("folders")
-	if hasFolders && folders.Kind() != pci.ObjectKind {
-		data.Failf("data.folders must be an object with dir, project and home, or the digest of one")
+	directories, hasDirectories := data.Any("directories")
+	if hasDirectories && directories.Kind() != pci.ObjectKind {
+		data.Failf("data.directories must be an object with dir, project and home, or the digest of one")
 	}
 	if meta, given := data.Any("meta"); given {
 		c.readMeta(data, meta)

@@ -46,8 +46,8 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	for _, i := range decision.Asking {
 		c.ApprovalRules = append(c.ApprovalRules, &rules[i])
 	}
-	for _, i := range decision.Trials {
-		out.Trials = append(out.Trials, rules[i].Name)
+	for _, i := range decision.AuditRules {
+		out.AuditRules = append(out.AuditRules, rules[i].Name)
 	}
 	if decision.Verdict == effect.Allow {
 		return effect.Allow

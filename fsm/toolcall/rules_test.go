@@ -91,8 +91,8 @@ func TestRules_TrialIsOnlyRecorded(t *testing.T) {
 	r.JoinInstances("one")
 
 	for i, want := range [][]string{nil, {"once"}} {
-		if got := r.SubmitExpect(pci.Success, r.CallProof("one", "mail")); !slices.Equal(got.Trials, want) {
-			t.Errorf("call %d has the trials %q, want %q", i, got.Trials, want)
+		if got := r.SubmitExpect(pci.Success, r.CallProof("one", "mail")); !slices.Equal(got.AuditRules, want) {
+			t.Errorf("call %d has the trials %q, want %q", i, got.AuditRules, want)
 		}
 	}
 }

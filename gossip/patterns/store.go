@@ -110,7 +110,7 @@ func New(cfg Config) *Store {
 	}
 
 	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
-	s.evicted = m.Counter("patterns_not_kept_total",
+	s.evicted = m.Counter("patterns_dropped_total",
 		"Patterns dropped or evicted in favor of newer or higher-impact patterns.")
 	m.GaugeFunc("patterns", "Number of patterns in the store.", func() float64 { return float64(s.Len()) })
 	cfg.Gossip.Handle(gossip.Patterns, gossip.Handler{Validate: s.validateMessage, Deliver: s.deliverMessage})

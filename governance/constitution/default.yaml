@@ -92,10 +92,10 @@ rules:
   - name: files-elsewhere
     ask: {does: delete, what: [files, system], where: [home, system, remote], lost: true}
     message: Deletes files outside the project. Stay within the project, or get approval.
-  - name: folder-of-work
+  - name: directory-of-work
     ask: {does: delete, what: source, lost: true}
     message: Deletes an entire directory of uncommitted work. Commit it first, or delete individual files.
-  - name: unknown-folder
+  - name: unknown-directory
     ask: {does: delete, what: files, where: unknown, whole: true}
     message: "Deletes a directory whose path is not known in advance, which could wipe everything. Use a literal path, or fail if the variable is empty: ${DIR:?}."
   - name: shared-cache

@@ -29,11 +29,11 @@ type Decision struct {
 	// Forbidden reports whether a rule denies the call outright, rather than because of a limit or a conflict.
 	Forbidden bool
 
-	Applied []int // all enforced rules that deny the call or require approval
-	Asking  []int // rules requiring approval, including deny rules that matched a guess; an approval must satisfy all
-	Trials  []int // audit-mode rules that would have denied the call or required approval
-	Guessed []int // rules that match only a guess and name no tool, and therefore cannot deny the call
-	Counted []int // rules whose limits the call counts toward if it runs, even if it exceeds them
+	Applied    []int // all enforced rules that deny the call or require approval
+	Asking     []int // rules requiring approval, including deny rules that matched a guess; all must be satisfied
+	AuditRules []int // audit-mode rules that would have denied the call or required approval
+	Guessed    []int // rules that match only a guess and name no tool, and therefore cannot deny the call
+	Counted    []int // rules whose limits the call counts toward if it runs, even if it exceeds them
 }
 
 // Decide returns the strictest decision among the rules that apply to a call. Ties go to the first rule. If no rule
@@ -159,7 +159,7 @@ func (c *Call) isConditionCleared(rule *Rule) bool {
 // other becomes the deciding rule if its verdict is stricter than all earlier ones.
 func (d *Decision) recordMatch(rule *Rule, verdict Verdict, ruleIndex, effectIndex int) {
 	if rule.Trial {
-		d.Trials = append(d.Trials, ruleIndex)
+		d.AuditRules = append(d.AuditRules, ruleIndex)
 		return
 	}
 

@@ -105,7 +105,7 @@ const (
 	ReasonAmountDiffers Reason = "amount-differs"
 	ReasonPrivateInput  Reason = "input-private"
 	ReasonNoInput       Reason = "no-input"
-	ReasonNoDirectories Reason = "no-folders"
+	ReasonNoDirectories Reason = "no-directories"
 	ReasonNoDisk        Reason = "no-disk"
 	ReasonUnknownTool   Reason = "unknown-tool"
 	ReasonPartlyUnknown Reason = "partly-unknown"
@@ -138,7 +138,7 @@ var phrases = map[Reason]string{
 	ReasonAmountDiffers: "a signed amount differs from the input",
 	ReasonPrivateInput:  "the input is private, so the effects are self-reported",
 	ReasonNoInput:       "the call has no input to analyze",
-	ReasonNoDirectories: "paths cannot be analyzed without data.folders",
+	ReasonNoDirectories: "paths cannot be analyzed without data.directories",
 	ReasonNoDisk:        "the call runs statements that the region cannot see",
 	ReasonUnknownTool:   "the region does not know what this tool does",
 	ReasonPartlyUnknown: "the call's effects are partly unknown",

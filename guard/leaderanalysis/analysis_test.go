@@ -108,19 +108,19 @@ func TestAnalyze_VerdictsUnderDefaultRules(t *testing.T) {
 		{bash + `@?`, "", "none"},
 		{bash + harmful + `,"to":"suspended"`, "", "none"},
 
-		{write + `"/home/ada/shop/a.go"},"folders":@0`, shopDirs, "allow"},
-		{write + `"/srv/shop/a.go"}`, "", "allow folders"},
-		{write + `"/etc/sudoers"}`, "", "deny folders"},
-		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny folders"},
-		{write + `"/etc/sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
-		{bash + `{"command":"rm -rf /usr/lib"},"folders":{"dir":"/usr"}`, "", "deny"},
-		{bash + harmful + `,"folders":{"dir":"/","home":"/"}`, "", "deny"},
-		{bash + harmful + `,"folders":{"dir":7}`, "", "deny"},
-		{bash + `{"command":"ls"},"folders":{"dir":"/","home":"/"}`, "", "allow"},
-		{bash + `{"command":"ls"},"folders":{"dir":"shop"}`, "", "ask"},
-		{bash + `{"command":"ls"},"folders":@0`, "not JSON", "ask"},
-		{bash + `{"command":"echo x > passwd"},"folders":{"dir":"/etc"}`, "", "deny"},
-		{write + `"sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
+		{write + `"/home/ada/shop/a.go"},"directories":@0`, shopDirs, "allow"},
+		{write + `"/srv/shop/a.go"}`, "", "allow directories"},
+		{write + `"/etc/sudoers"}`, "", "deny directories"},
+		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny directories"},
+		{write + `"/etc/sudoers"},"directories":{"dir":"/etc"}`, "", "deny directories"},
+		{bash + `{"command":"rm -rf /usr/lib"},"directories":{"dir":"/usr"}`, "", "deny"},
+		{bash + harmful + `,"directories":{"dir":"/","home":"/"}`, "", "deny"},
+		{bash + harmful + `,"directories":{"dir":7}`, "", "deny"},
+		{bash + `{"command":"ls"},"directories":{"dir":"/","home":"/"}`, "", "allow"},
+		{bash + `{"command":"ls"},"directories":{"dir":"shop"}`, "", "ask"},
+		{bash + `{"command":"ls"},"directories":@0`, "not JSON", "ask"},
+		{bash + `{"command":"echo x > passwd"},"directories":{"dir":"/etc"}`, "", "deny"},
+		{write + `"sudoers"},"directories":{"dir":"/etc"}`, "", "deny directories"},
 
 		{bash + `@0`, `null`, "allow unreadable"},
 		{bash + `""`, "", "allow unreadable"},
@@ -129,11 +129,11 @@ func TestAnalyze_VerdictsUnderDefaultRules(t *testing.T) {
 		{bash + `{"command":["timeout",5,"rm","-rf","/"]}`, "", "ask"},
 		{bash + `{"command":"sh","stdin":"rm -rf /"}`, "", "deny"},
 		{bash + `{"command":"ls","commands":["rm -rf /"]}`, "", "deny"},
-		{editor + `"create","file_text":""}`, "", "deny folders"},
-		{editor + `"str_replace","old_str":"root"}`, "", "deny folders"},
-		{editor + `"view"}`, "", "allow folders"},
-		{`"tool":"MultiEdit","input":{"file_path":"/etc/passwd","edits":[["a","b"]]}`, "", "deny folders"},
-		{`"tool":"apply_patch","input":"--- /etc/passwd\n+++ /etc/passwd\n@@\n+x"`, "", "deny folders"},
+		{editor + `"create","file_text":""}`, "", "deny directories"},
+		{editor + `"str_replace","old_str":"root"}`, "", "deny directories"},
+		{editor + `"view"}`, "", "allow directories"},
+		{`"tool":"MultiEdit","input":{"file_path":"/etc/passwd","edits":[["a","b"]]}`, "", "deny directories"},
+		{`"tool":"apply_patch","input":"--- /etc/passwd\n+++ /etc/passwd\n@@\n+x"`, "", "deny directories"},
 	} {
 		got := "none"
 		found := analyzeStep(t, New(policy), c.fields, c.attachment)
@@ -298,7 +298,7 @@ func TestAnalyze_ReportsPanicAsUnknownCode(t *testing.T) {
 func TestAnalyze_YieldsAndBoundsHostileInput(t *testing.T) {
 	loops := strings.Repeat("for i in {1..16}; do ", 3) + "rm a$i" + strings.Repeat("; done", 3)
 	work := func(more string) (yields int) {
-		data, _ := stepOf(t, `"tool":"Bash","folders":{"dir":"/"},"input":{"command":"`+loops+`"`+more+"}")
+		data, _ := stepOf(t, `"tool":"Bash","directories":{"dir":"/"},"input":{"command":"`+loops+`"`+more+"}")
 		found := NewEngine().Analyze(refundPolicy(), data, nil, noon, func() { yields++ })
 		if !slices.Contains(found.Effects, guard.UnknownCode()) {
 			t.Errorf("an unfinished analysis has the effects %v", found.Effects)
@@ -347,7 +347,7 @@ func TestGuardVersion(t *testing.T) {
 
 			fields := fmt.Sprintf(`"tool":%s,"input":%s`, c.Event["tool_name"], c.Event["tool_input"])
 			if i%2 == 0 {
-				fields += `,"folders":` + shopDirs
+				fields += `,"directories":` + shopDirs
 			}
 			found := analyzeStep(t, analyzer, fields)
 			if _, err := found.Check(); err != nil {
@@ -367,7 +367,7 @@ func FuzzAnalyze(f *testing.F) {
 	f.Add(`{"path":"/a/.b/c","x":{"entropy":{"entropy":1}}}`, `{"dir":"C:\\a"}`)
 	engine, policy := NewEngine(), refundPolicy()
 	f.Fuzz(func(t *testing.T, input, dirs string) {
-		data, attachments := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, dirs)
+		data, attachments := stepOf(t, `"tool":"settle","input":@0,"directories":@1`, input, dirs)
 		found := engine.Analyze(policy, data, attachments, noon, nil)
 		if _, err := found.Check(); err != nil {
 			t.Fatal(err)

@@ -43,7 +43,7 @@ func analyzeWithinAllocLimit(t *testing.T, name string, c toolCall) (found *outc
 	if err != nil {
 		t.Fatal(err)
 	}
-	data, attachments := stepOf(t, fmt.Sprintf(`"tool":%q,"input":@0,"folders":%s`, c.Tool, shopDirs), string(input))
+	data, attachments := stepOf(t, fmt.Sprintf(`"tool":%q,"input":@0,"directories":%s`, c.Tool, shopDirs), string(input))
 
 	policy := refundPolicy()
 	policy.Labels["private"] = []string{"data/**/*.csv", "*.example.com", "~/notes"}

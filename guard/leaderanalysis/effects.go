@@ -52,7 +52,7 @@ func (c *call) findEffects() {
 	}
 }
 
-// parseDirs reads data.folders. Only dir is required.
+// parseDirs reads data.directories. Only dir is required.
 func parseDirs(text string) (claimed directories, valid bool) {
 	value, err := parse(text)
 	if err != nil {

@@ -32,7 +32,7 @@ func readStep(data pci.Value, attachments []attachment.Attachment) *step {
 			signed.to = field.Value
 		case "input":
 			signed.input = field.Value
-		case "folders":
+		case "directories":
 			signed.dirs = field.Value
 		case "amounts":
 			signed.amounts = field.Value

@@ -10,7 +10,7 @@ import (
 func TestReplay(t *testing.T) {
 	const (
 		plain    = `"tool":"Bash","input":{"command":"rm -rf /"}`
-		attached = `"tool":"Write","input":@0,"folders":@1`
+		attached = `"tool":"Write","input":@0,"directories":@1`
 		differs  = ""
 	)
 	type recorded = *outcome.Analysis

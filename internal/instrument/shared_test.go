@@ -19,7 +19,7 @@ func TestShared_SharesOnlyEqualMetrics(t *testing.T) {
 
 	for difference, other := range map[string]prometheus.Counter{
 		"prefix": counter("serve", "entries_total", "a"),
-		"name":   counter("follow", "seals_total", "a"),
+		"name":   counter("follow", "checkpoints_total", "a"),
 		"label":  counter("follow", "entries_total", "b"),
 	} {
 		if other == first {

@@ -415,7 +415,7 @@ func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (
 func (s *Server) addBoundFields(shown *wire.Request, request *approvals.Request) error {
 	shown.Bound = attachment.BoundFields(request.Data)
 
-	for _, field := range []pci.Value{request.Data.At("input"), request.Data.At("folders")} {
+	for _, field := range []pci.Value{request.Data.At("input"), request.Data.At("directories")} {
 		digest, _ := attachment.ParseDigest(field) // zero for a plain value
 		text, err := s.findAttachment(request.Entry, digest.SHA256)
 		if err != nil {

@@ -205,7 +205,7 @@ func TestEvents_DisconnectSlowClient(t *testing.T) {
 
 		again := openEventStream(t, l, "", "Last-Event-ID: 997\r\n")
 		again.expectEvents(retryEvent, receiptEvent(998), receiptEvent(999))
-		if res, body, _ := timedGet(t, l, "/metrics"); !strings.Contains(string(body), "bizra_http_streams_cut_total 1") {
+		if res, body, _ := timedGet(t, l, "/metrics"); !strings.Contains(string(body), "bizra_http_streams_dropped_total 1") {
 			t.Errorf("%d: the cut is not counted", res.StatusCode)
 		}
 	})

@@ -59,7 +59,7 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 		proofs: s.Counters("proofs_total",
 			"Total proofs submitted over HTTP, by outcome. UNDECIDED means that no node could "+
 				"reach a decision.", "code"),
-		rejected: s.Counters("turned_away_total", "Total requests rejected because a limit was reached, by limit.",
+		rejected: s.Counters("rejected_total", "Total requests rejected because a limit was reached, by limit.",
 			"limit"),
 		panics:   s.Counter("panics_total", "Total requests that caused a panic. Each one is a bug; please report it."),
 		inFlight: s.Gauge("requests_in_flight", "Number of requests currently being served."),
@@ -68,7 +68,7 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 			Help: "Number of requests waiting for proof finality or for events.",
 		}, []string{"what"}),
 		events: s.Counters("events_total", "Total events sent, by kind.", "kind"),
-		streamsClosed: s.Counter("streams_cut_total",
+		streamsClosed: s.Counter("streams_dropped_total",
 			"Event streams closed because the client was too slow or had disconnected."),
 		lastBackup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds",
 			"Time at which bizra ledger backup last reported an up-to-date backup, or 0 if it has not since startup."),

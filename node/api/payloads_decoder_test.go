@@ -83,7 +83,7 @@ func smallestData(name string) object {
 // fieldExamples has a value for each optional field, at any depth.
 var fieldExamples = object{
 	"agents": []any{"bob"}, "amounts": object{"amount": 1}, "approval": "click", "cleared": []any{"rule#01234567"},
-	"cost": 1, "description": "d", "folders": object{"dir": "/"}, "input": object{"order": 7}, "labels": []any{"prod"},
+	"cost": 1, "description": "d", "directories": object{"dir": "/"}, "input": object{"order": 7}, "labels": []any{"prod"},
 	"lost": true, "meta": object{}, "observation": 0.5, "previous": "done", "rationale": "r", "reason": "r",
 	"region": "a", "request": someDigest, "resource": object{"type": "gpu", "quantity": 1},
 	"serial": object{"machine": "m", "series": "s", "number": 1}, "spent": object{},

@@ -121,7 +121,7 @@ func transitionData() object {
 		"tool": described(textUpTo(1024), "tool name that rules match on; required for a tool call"),
 		"input": described(object{},
 			"the tool's arguments as any JSON value, or the AttachmentDigest of their canonical form"),
-		"folders": described(openObject(nil),
+		"directories": described(openObject(nil),
 			"dir, project and home, against which the region resolves paths; or the AttachmentDigest of that object"),
 		"previous": described(choice("done", "failed"), "result of the previous call; omit if unknown"),
 		"tier":     tierSchema(),

@@ -275,7 +275,7 @@ func TestServer_SurvivesConnectionFlood(t *testing.T) {
 		}
 
 		const limit = 1024 // of Config, unless it says otherwise
-		if got := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "connections"); got < crowd-limit {
+		if got := labeledCounterValue(t, reg, "bizra_http_rejected_total", "limit", "connections"); got < crowd-limit {
 			t.Errorf("%v gave way of %d", got, crowd)
 		}
 		if err := errors.Join(s.Shutdown(t.Context()), <-served); err != nil {
@@ -321,7 +321,7 @@ func TestServer_LimitsConcurrentRequests(t *testing.T) {
 	if w := doRequest(s, "GET", "/v1/policy", ""); w.Code != 200 {
 		t.Errorf("after the load: %d", w.Code)
 	}
-	if got := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "requests"); got != 1 {
+	if got := labeledCounterValue(t, reg, "bizra_http_rejected_total", "limit", "requests"); got != 1 {
 		t.Errorf("%v turned away", got)
 	}
 }

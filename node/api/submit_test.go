@@ -417,7 +417,7 @@ func TestSubmit_LimitsBodyMemory(t *testing.T) {
 	if w := doRequest(s, "POST", "/v1/proofs", big); w.Code != 200 {
 		t.Errorf("after the budget was given back: %d %s", w.Code, w.Body)
 	}
-	if got := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "bodies"); got != 3 {
+	if got := labeledCounterValue(t, reg, "bizra_http_rejected_total", "limit", "bodies"); got != 3 {
 		t.Errorf("%v turned away counted, want 3", got)
 	}
 }

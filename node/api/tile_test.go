@@ -257,7 +257,7 @@ func TestTiles_LimitResponseMemory(t *testing.T) {
 	if w := doRequest(s, "GET", "/tile/entries/000", ""); w.Code != 200 {
 		t.Errorf("afterward: %d: memory was not given back", w.Code)
 	}
-	if n := labeledCounterValue(t, reg, "bizra_http_turned_away_total", "limit", "bundles"); n != 8 {
+	if n := labeledCounterValue(t, reg, "bizra_http_rejected_total", "limit", "bundles"); n != 8 {
 		t.Errorf("%v were counted as turned away", n)
 	}
 }

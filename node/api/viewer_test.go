@@ -89,7 +89,7 @@ func newMarkedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 		r.Accept(operator.Register("a", agent))
 		opened := r.Accept(agent.Sign("session.open", map[string]any{"region": "a", "session": name, "reason": marker}, ""))
 		step := func(to string, more ...any) map[string]any {
-			return fsmtest.Transition(name, to, append(more, "reason", marker, "input", marker, "folders", map[string]any{"dir": marker},
+			return fsmtest.Transition(name, to, append(more, "reason", marker, "input", marker, "directories", map[string]any{"dir": marker},
 				"meta", map[string]any{
 					"description": "takes the next step of " + marker,
 					"person":      marker,

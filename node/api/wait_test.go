@@ -147,7 +147,7 @@ func TestWait_LimitsConcurrentWaits(t *testing.T) {
 
 		res, body, _ = timedGet(t, l, "/metrics")
 		for _, want := range []string{
-			`bizra_http_waiting{what="waits"} 2`, `bizra_http_turned_away_total{limit="waits"} 1`,
+			`bizra_http_waiting{what="waits"} 2`, `bizra_http_rejected_total{limit="waits"} 1`,
 		} {
 			if res.StatusCode != 200 || !strings.Contains(string(body), want) {
 				t.Errorf("no %s", want)

@@ -163,7 +163,7 @@ func conditions() []condition {
 			headlineUnknown, "m cannot determine the state of a-3", all,
 		},
 		{
-			"a region is unknown", "a-1", func(f *facts) { f.status.Regions[0].Unheard = true },
+			"a region is unknown", "a-1", func(f *facts) { f.status.Regions[0].NotSeenYet = true },
 			headlineUnknown, "a-1 has not heard from region b yet", unknown,
 		},
 		{

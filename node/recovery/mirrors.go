@@ -87,7 +87,7 @@ func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, er
 
 	// Other regions may have joined after the backup. Only the operator can name them.
 	if len(trusted.Regions) == 1 && len(cfg.Join) == 0 {
-		return FetchReport{Had: had, Entries: had}, nil
+		return FetchReport{EntriesBefore: had, Entries: had}, nil
 	}
 
 	result, err := run.fetchFromRegions(ctx, trusted)

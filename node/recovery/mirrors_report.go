@@ -13,8 +13,8 @@ import (
 
 // FetchReport is the result of [FetchAttested].
 type FetchReport struct {
-	Had     int64 `json:"had"`     // entries before the fetch
-	Entries int64 `json:"entries"` // after it
+	EntriesBefore int64 `json:"entries_before"` // entries before the fetch
+	Entries       int64 `json:"entries"`        // after it
 	// Attested is the size of the longest verified certificate. Entries beyond Entries will be lost.
 	Attested int64 `json:"attested"`
 	// Forked is true if the ledger contradicts a certificate.
@@ -38,13 +38,13 @@ type MirrorReport struct {
 
 func newFetchReport(had int64, result *mirrorfetch.Result) FetchReport {
 	report := FetchReport{
-		Had:        had,
-		Entries:    result.Entries,
-		Attested:   result.Attested,
-		Forked:     result.Forked,
-		GapFrom:    result.GapFrom,
-		GapTo:      result.GapTo,
-		Uncompared: result.Uncompared,
+		EntriesBefore: had,
+		Entries:       result.Entries,
+		Attested:      result.Attested,
+		Forked:        result.Forked,
+		GapFrom:       result.GapFrom,
+		GapTo:         result.GapTo,
+		Uncompared:    result.Uncompared,
 	}
 	for _, region := range result.Regions {
 		report.Regions = append(report.Regions, MirrorReport{
@@ -89,7 +89,7 @@ func (r *FetchReport) Lines() (lines []string) {
 		}
 	}
 
-	fetched := r.Entries - r.Had - (r.GapTo - r.GapFrom)
+	fetched := r.Entries - r.EntriesBefore - (r.GapTo - r.GapFrom)
 	add(fetched > 0, "Fetched %s from other regions. Attachments are not included because mirrors do not store them.",
 		formatAttestedEntries(fetched))
 	add(r.GapTo > 0, "The mirrors have pruned entries %d to %d. The state includes their effects, but no "+
@@ -97,7 +97,7 @@ func (r *FetchReport) Lines() (lines []string) {
 		"prove them. Keep the old backup and start a new one in an empty directory.", r.GapFrom, r.GapTo-1)
 	add(r.Uncompared, "The first %d entries could not be compared with the attested ledger because its hashes were "+
 		"pruned. The region continues from the attested state. Its memories and other permanent entries do match.",
-		r.Had)
+		r.EntriesBefore)
 
 	add(r.Forked, "LOST: this ledger conflicts with certificates held by other regions, which cover up to %d entries. "+
 		"To keep those entries, recover from a backup instead.", r.Attested)

@@ -299,9 +299,9 @@ func TestBootstrap_LoginResumesAfterEachLocalFault(t *testing.T) {
 		w.wantError("a damaged request", owner.login(code), fileSent)
 		w.must(os.WriteFile(own.Path(fileSent), request, fileMode))
 
-		w.must(os.Mkdir(own.Path(fileLine+".new"), dirMode))
-		w.wantError("an unwritable file", owner.login(code), fileLine)
-		w.must(os.Remove(own.Path(fileLine + ".new")))
+		w.must(os.Mkdir(own.Path(fileInvitation+".new"), dirMode))
+		w.wantError("an unwritable file", owner.login(code), fileInvitation)
+		w.must(os.Remove(own.Path(fileInvitation + ".new")))
 
 		w.must(owner.login(code))
 		if _, doc := owner.currentLogin(); !doc.Regions[0].IsRecoveryKey(recovery.Public()) {

@@ -30,8 +30,8 @@ import (
 
 // Files of a context while its region is being bootstrapped.
 const (
-	fileSent = "bootstrap-sent.json"
-	fileLine = "line" // an adoption can take days, and the operator may have lost the invitation code by then
+	fileSent       = "bootstrap-sent.json"
+	fileInvitation = "invitation" // an adoption can take days, and the operator may have lost the code by then
 )
 
 const patience = time.Minute // for a server that has responded before
@@ -300,7 +300,7 @@ func (f *Bootstrapper) completeLogin(ctx context.Context, own *login.Context) er
 	if err != nil {
 		return fmt.Errorf("read %s: %w", own.Path(fileSent), err)
 	}
-	if err := durable.Replace(own.Path(fileLine), []byte(f.Invitation.String())); err != nil {
+	if err := durable.Replace(own.Path(fileInvitation), []byte(f.Invitation.String())); err != nil {
 		return err
 	}
 
@@ -323,7 +323,7 @@ func (f *Bootstrapper) completeLogin(ctx context.Context, own *login.Context) er
 	if err := own.Finish(profile); err != nil {
 		return err
 	}
-	return errors.Join(durable.RemoveIfExists(own.Path(fileSent)), durable.RemoveIfExists(own.Path(fileLine)))
+	return errors.Join(durable.RemoveIfExists(own.Path(fileSent)), durable.RemoveIfExists(own.Path(fileInvitation)))
 }
 
 // awaitDocument repeats the request until the server runs a region.
@@ -353,7 +353,7 @@ func (f *Bootstrapper) awaitDocument(
 		if reply.Requested && !announced {
 			announced = true
 			region := keyringOf(req.Consents, reply.LogKey, reply.CosignKey).region(own.Region, f.serverKey, nil)
-			f.OnWait(Fingerprint(region), own.Path(fileLine))
+			f.OnWait(Fingerprint(region), own.Path(fileInvitation))
 			req = request{} // the server has it, and the wait may be long
 		}
 
@@ -362,7 +362,8 @@ func (f *Bootstrapper) awaitDocument(
 		} else if time.Now().After(deadline) {
 			return nil, fmt.Errorf("the server did not finish setup; check its log, then resume with `bizra "+
 				"login %s`: %w",
-				format.Shell(own.Path(fileLine)), cmp.Or(err, errors.New("the server cannot reach the federation")))
+				format.Shell(own.Path(fileInvitation)),
+				cmp.Or(err, errors.New("the server cannot reach the federation")))
 		}
 
 		if err := periodic.Sleep(ctx, pollInterval); err != nil {

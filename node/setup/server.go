@@ -53,7 +53,7 @@ type BootstrapConfig struct {
 type BootstrapNotice struct {
 	Name
 
-	Invitation  string    `json:"line,omitempty"` // for `bizra login`; secret
+	Invitation  string    `json:"code,omitempty"` // for `bizra login`; secret
 	File        string    `json:"file,omitempty"` // has the invitation code too
 	Expires     time.Time `json:"expires,omitzero"`
 	Addresses   []string  `json:"addresses,omitempty"`

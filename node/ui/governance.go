@@ -127,7 +127,7 @@ func (m tallies) getOrCreate(name string) *tally {
 
 // addToRules counts calls for the rule that decided them and for those on trial.
 func (m tallies) addToRules(c *wire.CallCount, day int) {
-	for name := range strings.FieldsSeq(c.Trials) {
+	for name := range strings.FieldsSeq(c.AuditRules) {
 		m.getOrCreate(name).Tried[day] += c.Calls
 	}
 	if c.Rule != "" {

@@ -135,7 +135,7 @@ func (s *regionView) regionRow(region wire.NetworkRegion) *regionRow {
 	case slices.Contains(s.MissingRegions(), region.Region):
 		row.State = "missing"
 		row.Class = "wait"
-	case status.Unheard:
+	case status.NotSeenYet:
 		row.State = "unknown"
 		row.Class = "wait"
 	case time.Duration(status.LagMillis)*time.Millisecond > wire.MirrorLagMax:

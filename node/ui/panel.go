@@ -131,7 +131,7 @@ func (p *panel) addCallFacts(call *wire.Call, sessionLink string, now time.Time)
 		case describe.FactCommand, describe.FactVerdict: // the panel begins with these
 			continue
 		case describe.FactRule:
-			rule := cmp.Or(call.Rule, firstOf(call.Trials))
+			rule := cmp.Or(call.Rule, firstOf(call.AuditRules))
 			shown.Links = []choice{{Text: ruleText(call), Link: "/governance#rule-" + rule}}
 		case describe.FactSession:
 			if sessionLink != "" {

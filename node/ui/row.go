@@ -137,8 +137,8 @@ func (q *request) notesOf(call *wire.Call) (notes []string) {
 		notes = append(notes, "Approved by "+describe.Approver(call))
 	}
 
-	if len(call.Trials) > 0 {
-		notes = append(notes, "Audit mode: "+strings.Join(call.Trials, ", ")+" would have applied")
+	if len(call.AuditRules) > 0 {
+		notes = append(notes, "Audit mode: "+strings.Join(call.AuditRules, ", ")+" would have applied")
 	}
 	if call.Claimed != "" {
 		notes = append(notes, "The agent claims "+q.formatTime(call.Claimed))

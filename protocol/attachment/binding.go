@@ -9,10 +9,10 @@ import (
 
 // BoundFields returns the fields of a call's payload.data that an approval is bound to, so that it cannot be used for a
 // different call. The result is a canonical JSON object. The values are returned as signed, so the input and the
-// directories ("folders") are usually salted digests. Missing fields are null.
+// directories ("directories") are usually salted digests. Missing fields are null.
 func BoundFields(data pci.Value) string {
 	var fields []string
-	for _, name := range []string{"folders", "input", "resource", "tool"} {
+	for _, name := range []string{"directories", "input", "resource", "tool"} {
 		fields = append(fields, `"`+name+`":`+data.At(name).Canonical())
 	}
 	return "{" + strings.Join(fields, ",") + "}"

@@ -65,10 +65,10 @@ func HidesArguments(text string) bool {
 }
 
 // CheckInput verifies that a proof was sent with the attachments that are needed to evaluate, look up or reconcile a
-// call: those for input, folders, meta.conversation and meta.key, if these fields are digests. It also rejects an
+// call: those for input, directories, meta.conversation and meta.key, if these fields are digests. It also rejects an
 // attached input that itself contains digests in place of arguments ([HidesArguments]). Any error is a [*pci.Reject].
 func CheckInput(data pci.Value, attachments []Attachment) error {
-	for _, name := range []string{"input", "folders"} {
+	for _, name := range []string{"input", "directories"} {
 		field := data.At(name)
 		if _, isDigest := ParseDigest(field); !isDigest {
 			continue
@@ -98,5 +98,5 @@ func CheckInput(data pci.Value, attachments []Attachment) error {
 // MissingError returns the [*pci.Reject] for a field of payload.data whose attachment was not sent.
 func MissingError(field string) error {
 	return pci.Rejectf(pci.RejectSchema, "the attachment for data.%s is missing: resend the proof with its "+
-		`attachments, or keep the input private by signing {"digest": HEX, "ref": HEX} without data.folders`, field)
+		`attachments, or keep the input private by signing {"digest": HEX, "ref": HEX} without data.directories`, field)
 }

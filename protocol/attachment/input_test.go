@@ -21,7 +21,7 @@ func TestCheckInput(t *testing.T) {
 		{`{"input":` + private + `}`, "", ""},
 		{`{"input":` + digestOf(command) + `}`, "", "data.input is missing"},
 		{`{"input":` + digestOf(command) + `}`, "another text", "data.input is missing"},
-		{`{"input":{},"folders":` + digestOf("{}") + `}`, "", "data.folders is missing"},
+		{`{"input":{},"directories":` + digestOf("{}") + `}`, "", "data.directories is missing"},
 		{`{"meta":{"key":` + digestOf("ab") + `}}`, "ab", ""},
 		{`{"meta":{"key":` + digestOf("ab") + `}}`, "", "data.meta.key is missing"},
 		{`{"meta":{"conversation":` + digestOf("{}") + `}}`, "", "data.meta.conversation is missing"},

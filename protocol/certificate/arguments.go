@@ -49,7 +49,7 @@ func (b *Bundle) AddArguments(attachmentsOf AttachmentsFunc) error {
 func (b *Bundle) addInput(call *entry.Entry, attachmentsOf AttachmentsFunc) error {
 	data := call.Envelope.Payload.Data
 	inputDigest, isDetached := attachment.ParseDigest(data.At("input"))
-	directoriesDigest, hasDirectories := attachment.ParseDigest(data.At("folders"))
+	directoriesDigest, hasDirectories := attachment.ParseDigest(data.At("directories"))
 	if !isDetached && !hasDirectories {
 		return nil
 	}

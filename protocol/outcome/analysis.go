@@ -49,8 +49,8 @@ type Gap string
 
 // Reasons for an incomplete analysis.
 const (
-	GapDirectories Gap = "folders" // a file tool was called without data.folders
-	GapDisk        Gap = "disk"    // a database client runs unseen statements; data and service changes are assumed
+	GapDirectories Gap = "directories" // a file tool was called without data.directories
+	GapDisk        Gap = "disk"        // a database client runs unseen statements; data and service changes are assumed
 
 	GapUnreadable Gap = "unreadable" // the input is empty, or is not unambiguous JSON
 )

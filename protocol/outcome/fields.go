@@ -14,7 +14,7 @@ const (
 	hashHexBytes   = 64
 	reasonBytesMax = 64
 	ruleBytesMax   = 72 // including the layer prefix
-	trialsMax      = 64 // audit-mode rules in the federation and region layers together
+	auditRulesMax  = 64 // audit-mode rules in the federation and region layers together
 	tokenBytesMax  = 16
 	// tradeLicensesMax is the maximum number of licenses that one market action can end: all licenses of the two
 	// accounts that it settles.
@@ -27,6 +27,9 @@ const (
 func (p *Proof) Fields(fields *pci.Fields) {
 	effectsField(fields, "added", &p.Added, effect.Max+1)
 	pci.Nullable(fields, "agent", &p.Agent, (*AgentStatus).fields)
+	if len(p.AuditRules) > 0 || fields.Has("audit_rules") {
+		fields.Texts("audit_rules", &p.AuditRules, auditRulesMax, ruleBytesMax)
+	}
 	pci.Optional(fields, "beyond", &p.Beyond, func(b *Overrun, fields *pci.Fields) {
 		fields.Int("limit", &b.Limit)
 		fields.Int("value", &b.Value)
@@ -69,9 +72,6 @@ func (p *Proof) Fields(fields *pci.Fields) {
 	fields.Text("session", &p.Session, session.IDBytesMax)
 	fields.Text("state", &p.State, tokenBytesMax)
 	pci.Optional(fields, "targets", &p.Targets, (*Rating).fields)
-	if len(p.Trials) > 0 || fields.Has("trials") {
-		fields.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
-	}
 	pci.Optional(fields, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
 	if p.Verdict != "" || fields.Has("verdict") {
 		fields.Text("verdict", (*string)(&p.Verdict), tokenBytesMax)

@@ -129,8 +129,8 @@ type Details struct {
 	Added []effect.Effect `json:"added,omitempty" cbor:"33,keyasint,omitempty"`
 	// Targets is the measured SNR of a call that has targets.
 	Targets *Rating `json:"targets,omitempty" cbor:"31,keyasint,omitempty"`
-	// Trials lists the audit-mode rules that would have denied the step or required approval.
-	Trials []string `json:"trials,omitempty" cbor:"30,keyasint,omitempty"`
+	// AuditRules lists the audit-mode rules that would have denied the step or required approval.
+	AuditRules []string `json:"audit_rules,omitempty" cbor:"30,keyasint,omitempty"`
 	// Budget is the session's budget after session.open, an accepted call, or a budget denial.
 	Budget *Budget `json:"budget,omitempty" cbor:"17,keyasint,omitempty"`
 	// Agent is the sender's status after this proof. It is nil for operators and for unknown agents that were rejected.

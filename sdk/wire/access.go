@@ -64,6 +64,6 @@ type AccessRequest struct {
 
 // AccessRequests lists a region's pending access requests, oldest first.
 type AccessRequests struct {
-	Requests []AccessRequest `json:"requests"`
-	Unheard  []string        `json:"unheard,omitempty"` // names of the voters whose requests are missing
+	Requests      []AccessRequest `json:"requests"`
+	MissingVoters []string        `json:"missing_voters,omitempty"` // names of the voters whose requests are missing
 }

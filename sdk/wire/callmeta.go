@@ -36,7 +36,7 @@ type CallMeta struct {
 	PermissionMode string `json:"permission_mode,omitempty"`
 	Person         string `json:"person,omitempty"`
 	Host           string `json:"host,omitempty"`
-	Dir            string `json:"folder,omitempty"` // keyed digest
+	Dir            string `json:"dir,omitempty"` // keyed digest
 	Log            LogRef `json:"log,omitzero"`
 
 	// The digests of two erasable attachments: a [Conversation], and the call's idempotency key.
@@ -44,7 +44,7 @@ type CallMeta struct {
 	Key          json.RawMessage `json:"key,omitempty"`
 
 	// The decision made on the agent's machine.
-	EvaluatedBy string             `json:"judged_by,omitempty"` // hash of a constitution
+	EvaluatedBy string             `json:"evaluated_by,omitempty"` // hash of a constitution
 	Mode        string             `json:"mode,omitempty"`
 	Declared    *DeclaredTool      `json:"declared,omitempty"`
 	Definition  string             `json:"definition,omitempty"`
@@ -64,7 +64,7 @@ type CallMeta struct {
 	// Set only for model calls.
 	Inference *ModelMeta      `json:"inference,omitempty"`
 	Request   json.RawMessage `json:"request,omitempty"` // digest of an attachment, in a full record
-	Response  string          `json:"answer,omitempty"`
+	Response  string          `json:"response,omitempty"`
 	Receipt   json.RawMessage `json:"receipt,omitempty"`
 	Audit     *Audit          `json:"audit,omitempty"`
 
@@ -157,9 +157,9 @@ func (m *CallMeta) setStringField(name, value string) {
 		m.Person = value
 	case "host":
 		m.Host = value
-	case "folder":
+	case "dir":
 		m.Dir = value
-	case "judged_by":
+	case "evaluated_by":
 		m.EvaluatedBy = value
 	case "mode":
 		m.Mode = value
@@ -177,7 +177,7 @@ func (m *CallMeta) setStringField(name, value string) {
 		m.Result = value
 	case "wasted":
 		m.Wasted = value
-	case "answer":
+	case "response":
 		m.Response = value
 	case "approval":
 		m.Approval = value

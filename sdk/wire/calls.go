@@ -70,7 +70,7 @@ type Call struct {
 	// ConversationDigest is the SHA-256 of the attachment with the conversation and the context, if there is one.
 	ConversationDigest string `json:"conversation_digest,omitempty"`
 
-	Dir     string          `json:"folder,omitempty"`
+	Dir     string          `json:"dir,omitempty"`
 	Project string          `json:"project,omitempty"`
 	Tool    string          `json:"tool,omitempty"`
 	Command string          `json:"command,omitempty"` // one-line form of the call
@@ -100,8 +100,8 @@ type Call struct {
 	InputDigest string `json:"input_digest,omitempty"` // SHA-256 of the attachment with the arguments, if they have one
 
 	// ArgumentsState explains why the arguments are missing: private, erased, or unavailable.
-	ArgumentsState string `json:"arguments_state,omitempty"`
-	ArgumentsCut   bool   `json:"arguments_cut,omitempty"` // lists truncate the arguments to 4 KiB
+	ArgumentsState     string `json:"arguments_state,omitempty"`
+	ArgumentsTruncated bool   `json:"arguments_truncated,omitempty"` // lists truncate the arguments to 4 KiB
 	// ArgumentsInvalid is set if the input is not strictly valid JSON. Arguments then has its text as one string.
 	ArgumentsInvalid bool `json:"arguments_invalid,omitempty"`
 
@@ -109,7 +109,7 @@ type Call struct {
 	PolicyVersion int64  `json:"policy_version,omitempty"`
 	Policy        string `json:"policy,omitempty"` // the first 16 digits of that constitution's hash
 
-	Trials []string `json:"trials,omitempty"` // audit-mode rules that would have denied the call or required approval
+	AuditRules []string `json:"audit_rules,omitempty"` // audit-mode rules that would have denied or held the call
 
 	// Verdict is the state machine's decision. In the local log, it is the guard's until the call has an entry.
 	Verdict outcome.Verdict `json:"verdict,omitempty"`
@@ -153,8 +153,8 @@ type Call struct {
 
 	// For a model call, the tool is "model". For an audit of a response, it is "audit".
 	Inference      *Inference     `json:"inference,omitempty"`
-	Response       *ModelResponse `json:"answered,omitempty"`      // omitted until the response ends
-	ResponseDigest string         `json:"answer_digest,omitempty"` // digest of the proof that contains Response
+	Response       *ModelResponse `json:"response,omitempty"`        // omitted until the response ends
+	ResponseDigest string         `json:"response_digest,omitempty"` // digest of the proof that contains Response
 	Audit          *Audit         `json:"audit,omitempty"`
 }
 
@@ -242,13 +242,13 @@ type AgentCalls struct {
 
 // CallCount is the number of calls in one interval with the same agent, verdict, rule, labels, and audit-mode rules.
 type CallCount struct {
-	At      string          `json:"at"` // start of the interval
-	AgentID string          `json:"agent_id"`
-	Verdict outcome.Verdict `json:"verdict"`
-	Rule    string          `json:"rule,omitempty"`
-	Labels  effect.Labels   `json:"labels,omitempty"` // labels of all the call's effects
-	Trials  string          `json:"trials,omitempty"` // space-separated names of audit-mode rules
-	Calls   int64           `json:"calls"`
+	At         string          `json:"at"` // start of the interval
+	AgentID    string          `json:"agent_id"`
+	Verdict    outcome.Verdict `json:"verdict"`
+	Rule       string          `json:"rule,omitempty"`
+	Labels     effect.Labels   `json:"labels,omitempty"`      // labels of all the call's effects
+	AuditRules string          `json:"audit_rules,omitempty"` // space-separated names of audit-mode rules
+	Calls      int64           `json:"calls"`
 }
 
 // AverageScores holds the average FATE scores of the accepted and denied tool calls in one interval. Each is in the

@@ -206,7 +206,7 @@ type GateCounts struct {
 type ActiveSession struct {
 	Session
 	Denied int64        `json:"denied"` // number of denied steps
-	Latest int64        `json:"newest"` // index of its latest entry, denied or not
+	Latest int64        `json:"latest"` // index of its latest entry, denied or not
 	Active outcome.Time `json:"active"` // log time of that entry
 
 	// Expired reports that the session has been idle for limits.history_days. It has no tips, and the remaining fields

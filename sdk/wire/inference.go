@@ -21,11 +21,11 @@ type ModelResponse struct {
 
 	Estimated    bool `json:"estimated,omitempty"`     // the backend's counts were missing or unclear
 	Interrupted  bool `json:"interrupted,omitempty"`   // the client, backend, or gateway aborted the response
-	Cut          bool `json:"cut,omitempty"`           // a token limit truncated the response or prompt
+	Truncated    bool `json:"truncated,omitempty"`     // a token limit truncated the response or prompt
 	BadArguments bool `json:"bad_arguments,omitempty"` // the arguments of a tool call are not valid JSON
 
 	Request  SaltedDigest `json:"request,omitzero"`  // omitted if the gateway was killed
-	Response SaltedDigest `json:"answer,omitzero"`   // omitted if the gateway was killed
+	Response SaltedDigest `json:"response,omitzero"` // omitted if the gateway was killed
 	Receipt  string       `json:"receipt,omitempty"` // digest of the receipt that a peer signed
 }
 

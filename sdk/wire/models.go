@@ -18,9 +18,9 @@ type ModelUse struct {
 	Backend string `json:"backend"`
 	Model   string `json:"model"`
 	Weights string `json:"weights,omitempty"` // digest, if it is known
-	Latest  int64  `json:"newest"`            // index of the latest response's entry
+	Latest  int64  `json:"latest"`            // index of the latest response's entry
 
-	Responses int64 `json:"answers"`
+	Responses int64 `json:"responses"`
 	Failed    int64 `json:"failed"`   // missing or interrupted responses
 	Unpriced  int64 `json:"unpriced"` // responses with no known price
 	Tokens    int64 `json:"tokens"`

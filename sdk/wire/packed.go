@@ -32,7 +32,7 @@ var errNotPacked = errors.New("decode outcome: string is not a packed receipt")
 
 // CanPack reports whether r can be packed without losing information. This is true for most accepted steps.
 func CanPack(r *outcome.Receipt) bool {
-	hasRuling := r.Ruling != nil || len(r.Trials) > 0 || r.Targets != nil
+	hasRuling := r.Ruling != nil || len(r.AuditRules) > 0 || r.Targets != nil
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
 	hasEarlier := r.Retries != 0 || r.Repeats != 0
 	hasMore := hasRuling || hasTrade || hasEarlier || r.ClockTime != 0

@@ -51,17 +51,17 @@ func fullReceipt(with string) *outcome.Receipt {
 
 func unpackableFields(r *outcome.Receipt) map[string]func() {
 	return map[string]func(){
-		"code":       func() { r.Code = 0 },
-		"clock time": func() { r.ClockTime = 0 },
-		"head":       func() { r.Head = r.Digest },
-		"retries":    func() { r.Retries = 0 },
-		"repeats":    func() { r.Repeats = 0 },
-		"ruling":     func() { r.Ruling = nil },
-		"trials":     func() { r.Trials = nil },
-		"targets":    func() { r.Targets = nil },
-		"market":     func() { r.Market = nil },
-		"unlicensed": func() { r.Unlicensed = nil },
-		"beyond":     func() { r.Beyond = nil },
+		"code":        func() { r.Code = 0 },
+		"clock time":  func() { r.ClockTime = 0 },
+		"head":        func() { r.Head = r.Digest },
+		"retries":     func() { r.Retries = 0 },
+		"repeats":     func() { r.Repeats = 0 },
+		"ruling":      func() { r.Ruling = nil },
+		"audit_rules": func() { r.AuditRules = nil },
+		"targets":     func() { r.Targets = nil },
+		"market":      func() { r.Market = nil },
+		"unlicensed":  func() { r.Unlicensed = nil },
+		"beyond":      func() { r.Beyond = nil },
 	}
 }
 

@@ -102,7 +102,7 @@ type Requests struct {
 // display.
 type RequestText struct {
 	Tool    string          `json:"tool"`
-	Dir     string          `json:"folder,omitempty"`
+	Dir     string          `json:"dir,omitempty"`
 	Context json.RawMessage `json:"context,omitempty"`
 	Args    json.RawMessage `json:"args,omitempty"` // with secrets masked
 
@@ -187,7 +187,7 @@ func (r *Request) applyBoundInput(details *RequestText) error {
 	}
 
 	input, inputErr := r.resolveField(bound.At("input"))
-	dirs, dirsErr := r.resolveField(bound.At("folders"))
+	dirs, dirsErr := r.resolveField(bound.At("directories"))
 	if err := cmp.Or(inputErr, dirsErr); err != nil {
 		return err
 	}

@@ -15,26 +15,26 @@ const (
 
 // Status is a node's own view of itself and its region. It may be out of date.
 type Status struct {
-	Program      string         `json:"program"` // version of the binary
-	Federation   string         `json:"federation"`
-	Region       string         `json:"region"`
-	Node         string         `json:"node"`
-	NodeKey      string         `json:"node_key"`
-	PeerID       string         `json:"peer_id"`
-	Role         string         `json:"role"`
-	Addresses    []string       `json:"addresses"` // multiaddrs with /p2p
-	HTTP         string         `json:"http,omitempty"`
-	Ready        bool           `json:"ready"`
-	Reason       string         `json:"reason,omitempty"`      // why it is not ready
-	ReasonCode   string         `json:"reason_code,omitempty"` // machine-readable reason, such as `no-leader`
-	Removed      bool           `json:"removed,omitempty"`     // operators removed it from the voters
-	Started      string         `json:"started"`               // RFC 3339
-	Document     DocumentStatus `json:"document"`
-	Raft         RaftStatus     `json:"raft"`
-	Voters       []VoterStatus  `json:"voters"`
-	Ledger       LedgerStatus   `json:"ledger"`
-	OpenBreakers []string       `json:"open_breakers,omitempty"` // at most 100 agents whose circuit breaker is open
-	OftenDenied  []string       `json:"often_denied,omitempty"`  // at most 100 agents with instances and many denials
+	Program          string         `json:"program"` // version of the binary
+	Federation       string         `json:"federation"`
+	Region           string         `json:"region"`
+	Node             string         `json:"node"`
+	NodeKey          string         `json:"node_key"`
+	PeerID           string         `json:"peer_id"`
+	Role             string         `json:"role"`
+	Addresses        []string       `json:"addresses"` // multiaddrs with /p2p
+	HTTP             string         `json:"http,omitempty"`
+	Ready            bool           `json:"ready"`
+	Reason           string         `json:"reason,omitempty"`      // why it is not ready
+	ReasonCode       string         `json:"reason_code,omitempty"` // machine-readable reason, such as `no-leader`
+	Removed          bool           `json:"removed,omitempty"`     // operators removed it from the voters
+	Started          string         `json:"started"`               // RFC 3339
+	Document         DocumentStatus `json:"document"`
+	Raft             RaftStatus     `json:"raft"`
+	Voters           []VoterStatus  `json:"voters"`
+	Ledger           LedgerStatus   `json:"ledger"`
+	OpenBreakers     []string       `json:"open_breakers,omitempty"`     // at most 100 agents with an open breaker
+	FrequentlyDenied []string       `json:"frequently_denied,omitempty"` // at most 100 such agents with instances
 
 	// Findings lists the issues that need attention, most severe first.
 	Findings []Finding `json:"findings,omitempty"`
@@ -50,9 +50,9 @@ type Status struct {
 	// Gaps lists at most 100 machines whose records have been missing for more than ten minutes and less than a day.
 	Gaps []outcome.Numbering `json:"gaps,omitempty"`
 
-	Regions []RegionStatus `json:"regions,omitempty"` // other regions; set only on voters
-	Disk    *DiskStatus    `json:"disk,omitempty"`    // nil until the node has measured it
-	Twins   []TwinStatus   `json:"twins,omitempty"`   // duplicates seen in the last ten minutes
+	Regions    []RegionStatus    `json:"regions,omitempty"`    // other regions; set only on voters
+	Disk       *DiskStatus       `json:"disk,omitempty"`       // nil until the node has measured it
+	Duplicates []DuplicateStatus `json:"duplicates,omitempty"` // duplicates seen in the last ten minutes
 
 	// ClockMillis is how far this node's clock is ahead of the median voter clock, in milliseconds.
 	ClockMillis int64 `json:"clock_ms,omitempty"`
@@ -61,9 +61,10 @@ type Status struct {
 	ReloadFailed bool `json:"reload_failed,omitempty"`
 	// IndexFailed reports that the node failed to open its call index and cannot list or search calls.
 	IndexFailed bool `json:"index_failed,omitempty"`
-	// WordsOnly reports that the last request to the embedding endpoint failed, so memory search uses keywords only.
-	WordsOnly bool     `json:"words_only,omitempty"`
-	Expiries  []Expiry `json:"expiries,omitempty"`
+	// KeywordSearchOnly reports that the last request to the embedding endpoint failed, so memory search uses keywords
+	// only.
+	KeywordSearchOnly bool     `json:"keyword_search_only,omitempty"`
+	Expiries          []Expiry `json:"expiries,omitempty"`
 	// VoterHistory is the digest of all voter removals, which invitations pin. It is omitted if no voter has been
 	// removed.
 	VoterHistory string `json:"voter_history,omitempty"`
@@ -153,7 +154,7 @@ type Expiry struct {
 	At   string `json:"at"` // RFC 3339
 }
 
-// Kinds of a [TwinStatus].
+// Kinds of a [DuplicateStatus].
 const (
 	TwinNode = "node" // two processes share a node key; First started earlier
 	// TwinRegion means that two generations of the region are accepting proofs. The first address belongs to the
@@ -161,8 +162,8 @@ const (
 	TwinRegion = "region"
 )
 
-// TwinStatus identifies a node or region that is running twice.
-type TwinStatus struct {
+// DuplicateStatus identifies a node or region that is running twice.
+type DuplicateStatus struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`  // node name or peer ID; for a region, a voter of the other generation
 	First  string `json:"first"` // multiaddr
@@ -286,8 +287,8 @@ type VoterStatus struct {
 type LedgerStatus struct {
 	Size       int64             `json:"size"`
 	Root       string            `json:"root"`
-	LogTime    outcome.Time      `json:"log_time,omitempty"` // log time of the last entry, RFC 3339
-	Checkpoint *CheckpointStatus `json:"seal,omitempty"`     // latest checkpoint
+	LogTime    outcome.Time      `json:"log_time,omitempty"`   // log time of the last entry, RFC 3339
+	Checkpoint *CheckpointStatus `json:"checkpoint,omitempty"` // latest checkpoint
 
 	First   int64 `json:"first,omitempty"`   // index of the first entry that this node has not pruned
 	Horizon int64 `json:"horizon,omitempty"` // index of the first entry that execution may still read
@@ -345,7 +346,7 @@ type RegionStatus struct {
 	LagEntries int64             `json:"lag_entries"` // lag in entries as of the region's last message
 	LagMillis  int64             `json:"lag_ms"`      // lag in milliseconds of log time
 	AgeMillis  int64             `json:"age_ms"`      // upper bound on the time since it was up to date or started
-	Checkpoint *CheckpointStatus `json:"seal,omitempty"`
+	Checkpoint *CheckpointStatus `json:"checkpoint,omitempty"`
 	// EarlyUntil is the time (RFC 3339) until which the next entry's timestamp is too far ahead of this node's clock.
 	EarlyUntil string `json:"early_until,omitempty"`
 	// Refused is the last entry or checkpoint from one of the region's nodes that failed replay.
@@ -357,19 +358,19 @@ type RegionStatus struct {
 	// Denied reports that the region does not accept this node as a voter in the federation.
 	Denied bool `json:"denied,omitempty"`
 
-	Voted     int64  `json:"voted"`               // number of its entries that this region voted for
-	Attested  int64  `json:"attested"`            // number of its entries that its latest known certificate covers
-	Waiting   int    `json:"waiting,omitempty"`   // number of its checkpoints awaiting this region's vote
-	Missing   int    `json:"missing,omitempty"`   // number of this region's checkpoints it has not cosigned
-	Pending   bool   `json:"pending,omitempty"`   // voting is paused until this region takes over the locks on it
-	Refuses   string `json:"refuses,omitempty"`   // why it refuses to cosign this region's checkpoints
-	Refusal   string `json:"refusal,omitempty"`   // why this region refuses to cosign its checkpoints
-	Diverged  string `json:"diverged,omitempty"`  // why replaying its ledger produced a different result
-	Evidence  bool   `json:"evidence,omitempty"`  // it signed two conflicting statements
-	Heard     string `json:"heard,omitempty"`     // time of its last message, RFC 3339
-	Connected int    `json:"connected,omitempty"` // number of its nodes that this node is connected to
-	Silent    bool   `json:"silent,omitempty"`    // it is not connected, and has sent nothing recently
-	Unheard   bool   `json:"unheard,omitempty"`   // silent, but this node has only just started
+	Voted      int64  `json:"voted"`                  // number of its entries that this region voted for
+	Attested   int64  `json:"attested"`               // number of its entries that its latest known certificate covers
+	Waiting    int    `json:"waiting,omitempty"`      // number of its checkpoints awaiting this region's vote
+	Missing    int    `json:"missing,omitempty"`      // number of this region's checkpoints it has not cosigned
+	Pending    bool   `json:"pending,omitempty"`      // voting is paused until this region takes over the locks on it
+	Refuses    string `json:"refuses,omitempty"`      // why it refuses to cosign this region's checkpoints
+	Refusal    string `json:"refusal,omitempty"`      // why this region refuses to cosign its checkpoints
+	Diverged   string `json:"diverged,omitempty"`     // why replaying its ledger produced a different result
+	Evidence   bool   `json:"evidence,omitempty"`     // it signed two conflicting statements
+	LastSeen   string `json:"last_seen,omitempty"`    // time of its last message, RFC 3339
+	Connected  int    `json:"connected,omitempty"`    // number of its nodes that this node is connected to
+	Silent     bool   `json:"silent,omitempty"`       // it is not connected, and has sent nothing recently
+	NotSeenYet bool   `json:"not_seen_yet,omitempty"` // silent, but this node has only just started
 
 	// Certificate is the region's latest known certificate, as SIZE:ROOT.
 	Certificate string `json:"certificate,omitempty"`
@@ -397,7 +398,7 @@ func (s *Status) IsActive(region string) bool {
 		return !s.needsNewKeys()
 	}
 	return slices.ContainsFunc(s.Regions, func(r RegionStatus) bool {
-		inContact := !r.Silent && !r.Unheard && !r.Denied
+		inContact := !r.Silent && !r.NotSeenYet && !r.Denied
 
 		// A voter that was recovered from an older disk keeps its node key, but does not continue the mirror.
 		contradictsMirror := r.Blamed != "" || r.Diverged != ""
@@ -464,7 +465,7 @@ func (s *Status) Signing() (count int, exact bool) {
 	}
 
 	unheard := slices.ContainsFunc(s.Regions, func(r RegionStatus) bool {
-		return r.Unheard && !slices.Contains(missing, r.Region)
+		return r.NotSeenYet && !slices.Contains(missing, r.Region)
 	})
 	return count, s.IsCurrent() && !unheard && s.Attestation.Unsigned == ""
 }

@@ -37,9 +37,9 @@ type Availability struct {
 type Outage struct {
 	Fault             string  `json:"fault"`
 	Seconds           float64 `json:"seconds"`
-	AfterFaultSeconds float64 `json:"after_fault_seconds"` // the part of Seconds after the fault ended
-	Recovered         bool    `json:"recovered"`           // otherwise, the times end with the run
-	CutShort          bool    `json:"cut_short,omitempty"` // it lasted until the end of the workload ended the fault
+	AfterFaultSeconds float64 `json:"after_fault_seconds"`   // the part of Seconds after the fault ended
+	Recovered         bool    `json:"recovered"`             // otherwise, the times end with the run
+	EndedEarly        bool    `json:"ended_early,omitempty"` // it lasted until the end of the workload ended the fault
 }
 
 // Count adds a request to the proofs that were served or attested in time.
@@ -107,7 +107,7 @@ func (a *Availability) recoveryTarget() Target {
 	switch {
 	case !worst.Recovered || worst.Seconds >= limit:
 		t.Verdict = Missed
-	case slices.ContainsFunc(a.Outages, func(o Outage) bool { return o.CutShort }):
+	case slices.ContainsFunc(a.Outages, func(o Outage) bool { return o.EndedEarly }):
 		t.Verdict = NotTested // a longer run would have had a longer outage
 	}
 	return t
@@ -126,7 +126,7 @@ func (o Outage) describeEnd() string {
 	switch {
 	case !o.Recovered:
 		return "service had not resumed when the run ended"
-	case o.CutShort:
+	case o.EndedEarly:
 		return "service resumed only after the end of the workload had ended the fault"
 	case o.AfterFaultSeconds == 0:
 		return "service resumed before the fault ended"

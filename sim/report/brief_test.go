@@ -13,8 +13,8 @@ func TestBrief_StatesWhatLatenciesOmit(t *testing.T) {
 	r.Violations, r.Broken, r.Findings, r.Invariants[1].Violations = 0, nil, nil, 0
 	r.Blueprint = false
 	r.Proofs.Attested, r.Proofs.Failed = 1900, 10
-	r.Faults[0].CutShort = true
-	r.Lies = []Lie{{Regions: []string{"r007"}, Did: "lied", Unheard: true}}
+	r.Faults[0].EndedEarly = true
+	r.Lies = []Lie{{Regions: []string{"r007"}, Behavior: "lied", Undelivered: true}}
 
 	var brief bytes.Buffer
 	if err := r.Brief(&brief); err != nil {

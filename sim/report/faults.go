@@ -25,7 +25,7 @@ type Fault struct {
 
 	Count       int  `json:"count"` // how often it made a difference
 	TookEffect  bool `json:"took_effect"`
-	CutShort    bool `json:"cut_short,omitempty"`    // the workload ended before the fault was due to
+	EndedEarly  bool `json:"ended_early,omitempty"`  // the workload ended before the fault was due to
 	Lie         bool `json:"lie,omitempty"`          // see [Report.Lies]
 	LeadersLost int  `json:"leaders_lost,omitempty"` // that lost power
 }
@@ -74,7 +74,7 @@ func (r *Report) faultLine(f Fault) string {
 	if values := r.Describe(f); values != "" {
 		line += " (" + values + ")"
 	}
-	if f.CutShort {
+	if f.EndedEarly {
 		line += "; cut short by the end of the workload"
 	}
 	if !f.TookEffect {

@@ -144,7 +144,7 @@ func fullReport() *Report {
 func reportWithLie() *Report {
 	r := fullReport()
 	r.Lies = []Lie{{
-		Regions: []string{"r007"}, Did: "signed two checkpoints", At: 1,
+		Regions: []string{"r007"}, Behavior: "signed two checkpoints", At: 1,
 		Found: &Event{2, "a fork"}, FoundBy: "r001",
 		Convicted: []string{"r007"}, ConvictedBy: 99, ConvictedAt: 3,
 	}}

@@ -93,14 +93,14 @@ type Report struct {
 	Phases         []Phase `json:"phases"` // in order; they cover the whole run
 	Machine        Machine `json:"machine"`
 
-	Violations int         `json:"violations"`
-	Broken     []Violation `json:"broken"`
-	Invariants []Invariant `json:"invariants"`
-	Findings   []string    `json:"findings"` // that the scenario expects
-	Faults     []Fault     `json:"faults"`
-	Omitted    []string    `json:"omitted_faults"` // the run is too small or too short for them
-	Settings   []Setting   `json:"settings"`
-	Easier     []string    `json:"easier"` // sentences on what the run makes easier for itself
+	Violations      int         `json:"violations"`
+	Broken          []Violation `json:"broken"`
+	Invariants      []Invariant `json:"invariants"`
+	Findings        []string    `json:"findings"` // that the scenario expects
+	Faults          []Fault     `json:"faults"`
+	Omitted         []string    `json:"omitted_faults"` // the run is too small or too short for them
+	Settings        []Setting   `json:"settings"`
+	Simplifications []string    `json:"simplifications"` // sentences on what the run makes easier for itself
 
 	ByRegion []Region `json:"by_region"`
 	Timeline []Moment `json:"timeline"`
@@ -125,12 +125,12 @@ func (r *Report) MarshalJSON() ([]byte, error) {
 
 // Lie is a fault in which regions lied. Its times are virtual, since the workload began.
 type Lie struct {
-	Regions []string `json:"regions"`
-	Did     string   `json:"did"`
-	At      float64  `json:"at_seconds"`
-	Unheard bool     `json:"unheard,omitempty"` // it reached no honest region
-	Found   *Event   `json:"found"`             // the first alarm; nil if there was none
-	FoundBy string   `json:"found_by,omitempty"`
+	Regions     []string `json:"regions"`
+	Behavior    string   `json:"behavior"`
+	At          float64  `json:"at_seconds"`
+	Undelivered bool     `json:"undelivered,omitempty"` // it reached no honest region
+	Found       *Event   `json:"found"`                 // the first alarm; nil if there was none
+	FoundBy     string   `json:"found_by,omitempty"`
 	// Convicted has the regions against which honest regions recorded evidence.
 	Convicted   []string `json:"convicted"`
 	ConvictedBy int      `json:"convicted_by,omitempty"`         // number of honest regions

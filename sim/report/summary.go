@@ -131,9 +131,9 @@ func (r *Report) describeLies() string {
 
 	var parts []string
 	for _, l := range r.Lies {
-		text := formatRegions(l.Regions) + " " + l.Did
+		text := formatRegions(l.Regions) + " " + l.Behavior
 		switch {
-		case l.Unheard && l.Found == nil:
+		case l.Undelivered && l.Found == nil:
 			text += ", which reached no honest region"
 		case len(l.Convicted) == 1 && len(l.Regions) == 1:
 			text += sprintf(" and was convicted after %s ms", formatMillis(1000*(l.ConvictedAt-l.At)))
@@ -178,7 +178,7 @@ func (r *Report) Story(l Lie) []Step {
 	steps := []Step{
 		{
 			sprintf("%.3f s: Byzantine behavior", l.At),
-			format.Capitalize(formatRegions(l.Regions)) + " " + l.Did + ".", true,
+			format.Capitalize(formatRegions(l.Regions)) + " " + l.Behavior + ".", true,
 		},
 		{"Not detected", "No honest region raised an alarm.", false},
 		{
@@ -294,7 +294,9 @@ func (r *Report) consensusTarget() Target {
 	contradicted := r.invariantStatus("conflicting") == StatusBroken
 	liarsDidHarm := liars > 0 && r.Violations+len(r.Findings) > 0
 	certifiedDespiteLie := slices.ContainsFunc(r.Lies, func(l Lie) bool { return l.CertificatesAfter > 0 })
-	stalledAfterLie := slices.ContainsFunc(r.Lies, func(l Lie) bool { return !l.Unheard && l.CertificatesAfter == 0 })
+	stalledAfterLie := slices.ContainsFunc(r.Lies, func(l Lie) bool {
+		return !l.Undelivered && l.CertificatesAfter == 0
+	})
 	switch {
 	case contradicted, liarsDidHarm:
 		t.Verdict = Missed

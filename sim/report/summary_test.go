@@ -12,7 +12,7 @@ import (
 func TestSummary(t *testing.T) {
 	t.Parallel()
 	const calm = "10,000 nodes in 100 regions attested all 1,999 valid proofs, denied all 2 invalid ones and lost none."
-	lie := Lie{Regions: []string{"r007"}, Did: "rewrote history", At: 10, CertificatesAfter: 1}
+	lie := Lie{Regions: []string{"r007"}, Behavior: "rewrote history", At: 10, CertificatesAfter: 1}
 	for name, c := range map[string]struct {
 		change           func(*Report)
 		begins, verdicts string // verdicts: + is met, - is missed, ? is not tested

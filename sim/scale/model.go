@@ -197,7 +197,7 @@ func (r *Runs) Tree(assumed report.Assumptions) (*report.Scale, error) {
 		"encryption or HTTP. GB/day is data written before packing and pruning. "+
 		"Network is inbound traffic from other voters. "+
 		"Bundle and median time are for a proof at that level, in ledgers that are a year old.",
-		cmp.Or(r.Fitted[0].Processor, "an unknown CPU"))
+		cmp.Or(r.Fitted[0].CPU, "an unknown CPU"))
 	tree.DiskNote = diskNote(tree.Levels)
 
 	tested := Default()

@@ -78,7 +78,7 @@ func TestList_TruncatesArgumentsUnlikeGet(t *testing.T) {
 		x.addCallsWithAttachments(2, input)
 
 		found := x.mustList(wire.CallQuery{Text: "end", After: 1}).Calls
-		if len(found) != 2 || found[0].ArgumentsCut || !found[1].ArgumentsCut {
+		if len(found) != 2 || found[0].ArgumentsTruncated || !found[1].ArgumentsTruncated {
 			x.t.Errorf("the search finds %d calls, want two of which the second is cut", len(found))
 		}
 		if call, err := x.Get(x.t.Context(), "2"); err != nil || call.Arguments != input(2).Text {

@@ -109,7 +109,7 @@ func TestIndex_ReportsLostTable(t *testing.T) {
 		want, failures := check.Must(run(x)), 0
 		check.NoError(t, x.Close())
 
-		for _, table := range []string{"places", "calls", "entries", "progress", "sessions", "counts", "answers"} {
+		for _, table := range []string{"places", "calls", "entries", "progress", "sessions", "counts", "responses"} {
 			x := check.Must(OpenInMemory(ctx))
 			check.NoError(t, x.ReadLedger(ctx, l))
 			check.Must(x.write.ExecContext(ctx, "DROP TABLE "+table))

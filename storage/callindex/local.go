@@ -115,7 +115,7 @@ func (r *Row) mergeEntryRow(of *Row) {
 	r.Cleared = of.Cleared
 	r.ClaimedCleared = of.ClaimedCleared
 	r.Amounts = of.Amounts
-	r.Trials = of.Trials
+	r.AuditRules = of.AuditRules
 	r.Gate = of.Gate
 	r.OtherRules = of.OtherRules
 	r.Retries = of.Retries

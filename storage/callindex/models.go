@@ -9,7 +9,7 @@ import (
 
 // The tables for the model responses and for their audits. Each keeps only its latest rows.
 const modelSchema = `
-CREATE TABLE answers (n INTEGER PRIMARY KEY, entry INTEGER, tier TEXT, backend TEXT, model TEXT, weights TEXT,
+CREATE TABLE responses (n INTEGER PRIMARY KEY, entry INTEGER, tier TEXT, backend TEXT, model TEXT, weights TEXT,
 	failed INTEGER, tokens INTEGER, cost INTEGER,
 	first_token INTEGER, took INTEGER); -- cost and the times may be null
 CREATE TABLE audits (n INTEGER PRIMARY KEY, entry INTEGER, time INTEGER, auditor TEXT, provider TEXT, model TEXT,
@@ -59,10 +59,10 @@ func (w *Writer) addModel(entry *parsedEntry) {
 	}
 	tokens := count(model.InputTokens) + count(model.CachedTokens) + count(model.OutputTokens)
 
-	w.exec(`INSERT INTO answers VALUES (NULL, ?, ?, ?, ?, ?, ?6, ?7, ?8, iif(?6, NULL, ?9), iif(?6, NULL, ?10))`,
+	w.exec(`INSERT INTO responses VALUES (NULL, ?, ?, ?, ?, ?, ?6, ?7, ?8, iif(?6, NULL, ?9), iif(?6, NULL, ?10))`,
 		entry.Index, name(model.Tier), name(model.Backend), name(model.Model), name(model.Weights),
 		failed, tokens, countOrNull(model.Cost), countOrNull(model.FirstTokenMillis), count(model.TookMillis))
-	w.exec(`DELETE FROM answers WHERE n <= last_insert_rowid() - ?`, wire.ModelResponsesMax)
+	w.exec(`DELETE FROM responses WHERE n <= last_insert_rowid() - ?`, wire.ModelResponsesMax)
 }
 
 // modelUses finds a percentile as the least time that at least this share of the responses with a time do not exceed.
@@ -74,7 +74,7 @@ const modelUses = `SELECT tier, backend, model, weights,
 	FROM (SELECT *, cume_dist() OVER (PARTITION BY tier, backend, model, weights, first_token IS NULL
 		ORDER BY first_token) AS first_share,
 		cume_dist() OVER (PARTITION BY tier, backend, model, weights, took IS NULL ORDER BY took) AS took_share
-			FROM answers)
+			FROM responses)
 	GROUP BY 1, 2, 3, 4 ORDER BY 6 DESC, 1, 2, 3, 4 LIMIT ?`
 
 // Models sums up the latest model responses, and lists the latest audits.

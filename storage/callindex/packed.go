@@ -16,9 +16,9 @@ import (
 
 // dictionary has what the JSON of many calls has in common, because one call is too short to compress by itself. It
 // affects only the size, so a new field need not be added. Any change needs a new formVersion.
-const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""},"answered":{"input_tokens":` +
-	`,"cached_tokens":,"output_tokens":,"first_token_ms":,"answer_digest":"","subagent":"general-purpose` +
-	`","generation":"","cleared":["],"amounts":{"},"trials":["],"targets":{"noise":0,"signal":1},"tool":"` +
+const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""},"response":{"input_tokens":` +
+	`,"cached_tokens":,"output_tokens":,"first_token_ms":,"response_digest":"","subagent":"general-purpose` +
+	`","generation":"","cleared":["],"amounts":{"},"audit_rules":["],"targets":{"noise":0,"signal":1},"tool":"` +
 	`","verdict":"allowed","rule":"","approver":"click","approved_by":"","replicas":"","grant":` +
 	`","verdict":"held","rule":"","request":"","request_entry":,"request_state":"waiting","expires":"20` +
 	`","verdict":"denied","rule":"","message":"","part":"","verdict":"recorded","result":"blocked","claimed":"20` +
@@ -31,7 +31,7 @@ const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""}
 	`","effects":[{"does":"run","what":"code","where":"project"}],` +
 	`"main":{"does":"run","what":"code","where":"project"},"result":"failed","took_ms":` +
 	`{"id":"","number":3,"entry":1,"digest":"","at":"202Z","agent_id":"` +
-	`.claude-code","agent":"claude-code","person":"","host":"","session":"hook-","folder":"/home/","project":"/` +
+	`.claude-code","agent":"claude-code","person":"","host":"","session":"hook-","dir":"/home/","project":"/` +
 	`","tool":"Bash","command":"git ","effects":[{"does":"run","what":"unknown","where":"local"}],` +
 	`"main":{"does":"run","what":"unknown","where":"local"},` +
 	`"arguments_state":"private","policy_version":1,"policy":"","conversation":"","input":"` +

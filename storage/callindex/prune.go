@@ -171,7 +171,7 @@ func (x *Index) sweep(ctx context.Context, first int64) error {
 	return x.Write(ctx, func(w *Writer) error {
 		w.exec(`DELETE FROM gates WHERE newest < ?`, first)
 		w.exec(`DELETE FROM reopened WHERE entry < ?`, first)
-		w.exec(`DELETE FROM answers WHERE entry < ?`, first)
+		w.exec(`DELETE FROM responses WHERE entry < ?`, first)
 		w.exec(`DELETE FROM audits WHERE entry < ?`, first)
 		w.exec(`DELETE FROM setbacks WHERE entry < ?`, first)
 		w.exec(`DELETE FROM erased WHERE entry < ?`, first)

@@ -451,7 +451,7 @@ func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Du
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5, 6 HAVING calls > 0
 		ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.CallCount) []any {
-			return []any{&c.At, &c.AgentID, &c.Verdict, &c.Rule, &c.Labels, &c.Trials, &c.Calls}
+			return []any{&c.At, &c.AgentID, &c.Verdict, &c.Rule, &c.Labels, &c.AuditRules, &c.Calls}
 		})
 }
 

@@ -58,8 +58,8 @@ type Writer struct {
 
 // countKey is the key of the table counts.
 type countKey struct {
-	slot                                 int64
-	agent, verdict, rule, labels, trials string
+	slot                                     int64
+	agent, verdict, rule, labels, auditRules string
 }
 
 // Write changes the index in one transaction. Transactions of several processes run one after another.
@@ -122,7 +122,7 @@ func (w *Writer) flush() {
 
 	for c, n := range w.counts {
 		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot,
-			c.agent, c.verdict, c.rule, c.labels, c.trials, n)
+			c.agent, c.verdict, c.rule, c.labels, c.auditRules, n)
 	}
 	w.flushScores()
 }
@@ -177,7 +177,7 @@ func (w *Writer) Clear() error {
 		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
 		INSERT INTO entries (entries) VALUES ('delete-all');
 		DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
-		DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits;
+		DELETE FROM progress; DELETE FROM reopened; DELETE FROM responses; DELETE FROM audits;
 		DELETE FROM erased; DELETE FROM followups; DELETE FROM setbacks`)
 	w.err = cmp.Or(w.err, err)
 	return w.err
@@ -257,5 +257,5 @@ func (w *Writer) addToCounts(r *Row, n int64) {
 
 	labels := string(effect.LabelsOf(r.Effects))
 	slot := slotOf(time.UnixMilli(r.Ran / numbersPerMilli))
-	w.counts[countKey{slot, r.AgentID, string(r.Verdict), r.Rule, labels, strings.Join(r.Trials, " ")}] += n
+	w.counts[countKey{slot, r.AgentID, string(r.Verdict), r.Rule, labels, strings.Join(r.AuditRules, " ")}] += n
 }

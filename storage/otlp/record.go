@@ -110,7 +110,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.addList("bizra.effects", effects)
 	attrs.addList("bizra.labels", labels)
 	attrs.addList("bizra.other_rules", call.OtherRules)
-	attrs.addList("bizra.trials", call.Trials)
+	attrs.addList("bizra.audit_rules", call.AuditRules)
 	if call.Retries != 0 {
 		attrs.set("bizra.retries", intValue(call.Retries))
 	}

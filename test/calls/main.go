@@ -153,7 +153,7 @@ func (g *generator) drawCall() object {
 func newCall(tool, project string, input object) object {
 	user, _, _ := strings.Cut(strings.TrimPrefix(project, "/home/"), "/")
 	folders := object{"dir": project, "project": project, "home": "/home/" + user}
-	return object{"tool": tool, "input": input, "folders": folders}
+	return object{"tool": tool, "input": input, "directories": folders}
 }
 
 func (g *generator) drawLogNormal(mu, sigma float64) int {
@@ -185,7 +185,7 @@ func newFilter() func(line []byte) bool {
 		}
 
 		decision := effect.Decide(policy.Rules, effect.Call{Tool: call.At("tool").String(), Effects: analysis.Effects})
-		conditions := len(decision.Counted) + len(decision.Trials) + len(decision.Asking)
+		conditions := len(decision.Counted) + len(decision.AuditRules) + len(decision.Asking)
 		return decision.Verdict == effect.Allow && conditions == 0
 	}
 }

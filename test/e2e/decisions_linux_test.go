@@ -30,12 +30,12 @@ const decisionsDir = "../testdata/decisions/"
 
 // tableCall is a row of calls.json, which explains the fields. The tests of the other SDKs read the same file.
 type tableCall struct {
-	Name, Tool   string
-	Input        json.RawMessage
-	Expect, Rule string
-	Private      bool
-	NoFolders    bool `json:"no_folders"`
-	Differs      map[string]string
+	Name, Tool    string
+	Input         json.RawMessage
+	Expect, Rule  string
+	Private       bool
+	NoDirectories bool `json:"no_directories"`
+	Differs       map[string]string
 
 	id string
 }
@@ -188,7 +188,7 @@ func askedOr(answer, verdict string) string {
 }
 
 func (c *caller) decideByGuard(call *tableCall) (verdict, answer string) {
-	line := fmt.Sprintf(`{"id":1,"op":"begin","agent":"bot","session":%q,"call":"1","tool":%q,"input":%s,"folder":%q}`,
+	line := fmt.Sprintf(`{"id":1,"op":"begin","agent":"bot","session":%q,"call":"1","tool":%q,"input":%s,"dir":%q}`,
 		call.id, call.Tool, call.Input, c.project)
 
 	var result guardResponse
@@ -229,8 +229,8 @@ func (c *caller) decideByHTTP(call *tableCall) (verdict, answer string) {
 	policy, err := c.region.Policy(c.t.Context())
 	check.NoError(c.t, err)
 	fields := fmt.Sprintf(`"region":%q,"session":%q,"tool":%q,"input":%s`, policy.Region, call.id, call.Tool, input)
-	if !call.NoFolders {
-		fields += fmt.Sprintf(`,"folders":{"dir":%q,"project":%[1]q,"home":%q}`, c.project, c.home)
+	if !call.NoDirectories {
+		fields += fmt.Sprintf(`,"directories":{"dir":%q,"project":%[1]q,"home":%q}`, c.project, c.home)
 	}
 
 	data, err := pci.Parse([]byte("{"+fields+"}"), pci.Limits{})
@@ -255,8 +255,8 @@ func (c *caller) decideByHTTP(call *tableCall) (verdict, answer string) {
 }
 
 func (c *caller) decideBySDK(call *tableCall) (verdict, answer string) {
-	folders := client.Directories{Dir: c.project, Project: c.project, Home: c.home}
-	sender := client.Sender{Key: c.key, Directories: folders, Attachments: call.attachmentMode()}
+	directories := client.Directories{Dir: c.project, Project: c.project, Home: c.home}
+	sender := client.Sender{Key: c.key, Directories: directories, Attachments: call.attachmentMode()}
 	recorder, err := c.region.OpenSession(c.t.Context(), call.id, sender)
 	check.NoError(c.t, err)
 

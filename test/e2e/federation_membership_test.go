@@ -89,14 +89,14 @@ func approveDigest(t *testing.T, r *Region, digest string, operators ...operator
 func addRegion(t *testing.T, r *Region, name string, approvers ...operator) (added operator) {
 	t.Helper()
 	asInviter := []string{"--json", "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP}
-	var printed struct{ Name, Line, Digest string }
+	var printed struct{ Name, Code, Digest string }
 	if err := json.Unmarshal([]byte(r.MustBizra(append([]string{"invite", "region"}, asInviter...)...)), &printed); err != nil {
 		t.Fatal(err)
 	}
 
 	added.key, _ = r.Key("operator-of-" + name)
 	added.node = r.Add(filepath.Join(t.TempDir(), "new-"+name))
-	added.node.StartUnready("--init", name, "--join", printed.Line)
+	added.node.StartUnready("--init", name, "--join", printed.Code)
 	line := filepath.Join(added.node.DataDir, "first-login")
 	Await(t, "wait for the line of "+name, func(context.Context) error {
 		_, err := os.Stat(line)

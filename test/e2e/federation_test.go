@@ -118,7 +118,7 @@ func hasEvidenceAgainst(t *testing.T, v *Node, region string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return by && bytes.Contains(text, fmt.Appendf(nil, "\nbizra_attest_evidence{of=%q} 1\n", region))
+	return by && bytes.Contains(text, fmt.Appendf(nil, "\nbizra_attest_evidence{origin=%q} 1\n", region))
 }
 
 // TestFederation_ConvictsAndReadmitsByzantineRegion steals the keys of one of four regions.

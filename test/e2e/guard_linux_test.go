@@ -54,7 +54,7 @@ func (g *guardChild) send(format string, args ...any) {
 	}
 }
 
-const beginLine = `{"id":1,"op":"begin","agent":"bot","session":"s","call":%q,"tool":"Bash","input":{"command":%q},"folder":"/srv/shop"}`
+const beginLine = `{"id":1,"op":"begin","agent":"bot","session":"s","call":%q,"tool":"Bash","input":{"command":%q},"dir":"/srv/shop"}`
 
 func (g *guardChild) expectResponse(want string) (a guardResponse) {
 	g.t.Helper()

@@ -232,11 +232,11 @@ func simulatedCalls(t testing.TB) (calls workload.Calls) {
 		{"Bash", `{"command": "rm /tmp/build.log"}`},
 	} {
 		const folders = `{"dir": "/home/agent/shop", "project": "/home/agent/shop", "home": "/home/agent"}`
-		value, err := pci.Parse(fmt.Appendf(nil, `{"input": %s, "folders": %s}`, call[1], folders), pci.Limits{})
+		value, err := pci.Parse(fmt.Appendf(nil, `{"input": %s, "directories": %s}`, call[1], folders), pci.Limits{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		calls = append(calls, workload.Call{Tool: call[0], Input: value.At("input"), Directories: value.At("folders")})
+		calls = append(calls, workload.Call{Tool: call[0], Input: value.At("input"), Directories: value.At("directories")})
 	}
 	return calls
 }

@@ -62,7 +62,7 @@ func TestUp(t *testing.T) {
 
 	// The service is killed. Calls are still checked, and recorded when it runs again.
 	first := u.status()
-	if err := syscall.Kill(first.Process, syscall.SIGKILL); err != nil {
+	if err := syscall.Kill(first.PID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	u.call("c3", "make lint")
@@ -75,14 +75,14 @@ func TestUp(t *testing.T) {
 	}
 	u.awaitRecorded(c, 2)
 	second := u.status()
-	if second.Process == 0 || second.Process == first.Process || second.Entries <= first.Entries {
+	if second.PID == 0 || second.PID == first.PID || second.Entries <= first.Entries {
 		t.Errorf("after the restart the service is %+v, before it was %+v", second, first)
 	}
 
 	// Everything is set up now, so nothing changes.
 	u.mustRun("up")
-	if third := u.status(); third.Process != second.Process {
-		t.Errorf("up again made process %d of %d", third.Process, second.Process)
+	if third := u.status(); third.PID != second.PID {
+		t.Errorf("up again made process %d of %d", third.PID, second.PID)
 	}
 	u.expectFiles("up again", governed)
 

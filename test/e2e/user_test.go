@@ -240,7 +240,7 @@ func (u *user) client() *client.Client {
 
 // workstation is the output of `bizra status --json`.
 type workstation struct {
-	Process int
+	PID     int
 	Region  string
 	Entries int64
 	Unsent  int

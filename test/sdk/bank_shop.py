@@ -49,7 +49,7 @@ class Shop:
         self.env["BANK"] = self.start("bank", "listening", sys.executable, EXAMPLE / "bank.py", self.document, "0").split()[-1]
 
         invited = self.run_json("bizra", "invite", "agent", "--name", "shop", "--reusable", "--valid", "1d")
-        self.invitation = {"BIZRA_INVITATION": invited["line"]}
+        self.invitation = {"BIZRA_INVITATION": invited["code"]}
 
     def context(self, region: str) -> Path:
         return self.home / ".bizra-dev/contexts" / region

@@ -137,7 +137,7 @@ class Finance:
         Path(self.env["HOME"]).mkdir()
 
         invited = shop.run_json("bizra", "invite", "approver", "--name", "fay", "--teams", "finance")
-        shop.start("login", "Waiting to be accepted", "bizra", "login", invited["line"], **self.env)
+        shop.start("login", "Waiting to be accepted", "bizra", "login", invited["code"], **self.env)
         shop.run("bizra", "access", "accept", "fay", "--yes")
         wait_until(lambda: "Logged in" in (shop.home / "login.log").read_text(), "the approver has logged in")
 

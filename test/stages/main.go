@@ -38,7 +38,7 @@ func main() {
 	flag.IntVar(&opts.steps, "steps", 28, "transitions of each session")
 	flag.IntVar(&opts.stepsPerWrite, "index", 1, "transitions of each session in one transaction of the index")
 	flag.StringVar(&opts.profile, "cpu-profile", "", "write a CPU profile to this `file`")
-	flag.StringVar(&opts.calls, "calls", "", "`file` with lines of {tool, input, folders}; default: a sample")
+	flag.StringVar(&opts.calls, "calls", "", "`file` with lines of {tool, input, directories}; default: a sample")
 	flag.Parse()
 
 	// Idle threads and the garbage collector would be charged to whichever stage is running.

@@ -235,7 +235,7 @@ def replay(program, home, recordings):
         bizra("down", "--yes")  # it waits until every answer is recorded
 
     lines = map(json.loads, bizra("log", "--tool", "model", "--limit", "0", "--json").splitlines())
-    records = {line["id"]: line.get("answered") for line in lines}
+    records = {line["id"]: line.get("response") for line in lines}
     for proof, recording in arrived.items():
         yield recording, *verdict_of_counts(recording, records[proof])
 

@@ -112,7 +112,7 @@ def measure_container(user, calls):
             def call(number):
                 ids = {"session": "s", "call": str(number)}
                 read = {"tool": "get_order", "input": {"order": f"A-{number}"}, "declared": {"does": "reads"}}
-                begin = {"id": number, "op": "begin", "folder": user.project} | ids | read
+                begin = {"id": number, "op": "begin", "dir": user.project} | ids | read
                 print(json.dumps(begin), file=guard.stdin, flush=True)
 
                 answer = json.loads(guard.stdout.readline())
@@ -135,7 +135,7 @@ def measure_service(user, calls):
 
     user.run("bizra", "up", "--yes")
     try:
-        pid = json.loads(user.run("bizra", "status", "--json"))["process"]
+        pid = json.loads(user.run("bizra", "status", "--json"))["pid"]
         measure("the service with its voter, git status", pid, call, calls)
     finally:
         user.run("bizra", "down", "--yes")

@@ -101,7 +101,7 @@ func (r *Request) countUsage(a *Response) *wire.ModelResponse {
 		OutputTokens: limited(a.OutputTokens),
 		Estimated:    a.Estimated,
 		Interrupted:  a.Interrupted,
-		Cut:          a.Truncated,
+		Truncated:    a.Truncated,
 		BadArguments: a.BadArguments,
 		Receipt:      format.Truncate(a.ReceiptDigest, redact.IDBytesMax),
 	}

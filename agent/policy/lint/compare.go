@@ -260,7 +260,7 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 
 	costs := map[window]usage{}
 	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: call.Tool, Effects: call.Effects})
-	for _, i := range selected.Trials {
+	for _, i := range selected.AuditRules {
 		rule := &s.rules[i]
 		wasCleared := slices.Contains(call.Cleared, rule.When.ID) || slices.Contains(call.ClaimedCleared, rule.When.ID)
 		if !rule.otherHistory && rule.When.Text != "" && wasCleared {
@@ -303,7 +303,7 @@ func findConflicts(hits []hit) (denials []hit) {
 // uncertainty returns what the ledger does not tell about a call that the rule may select, or "".
 func (r *sideRule) uncertainty(call recordedCall, redeclared bool) string {
 	// A proof lists only false conditions. A true one shows in that its rule has decided, or would have on trial.
-	applied := call.Rule == r.Name || slices.Contains(call.Trials, r.Name)
+	applied := call.Rule == r.Name || slices.Contains(call.AuditRules, r.Name)
 	knownTrue := applied && call.current && r.sameCondition && !r.otherHistory
 
 	switch {

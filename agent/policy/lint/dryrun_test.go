@@ -58,7 +58,7 @@ func TestDryRun(t *testing.T) {
 	rule := func(fields string) string { return "rules: [{name: r, " + fields + "}]\n" }
 	const large = "deny: {tool: t}, when: args.n > 1"
 	small := wire.Call{Cleared: []string{effect.NewCondition("r", "args.n > 1").ID}}
-	tried := wire.Call{Trials: []string{"r"}}
+	tried := wire.Call{AuditRules: []string{"r"}}
 	writes := wire.Call{Effects: []effect.Effect{{Does: effect.Write}}}
 	pays := func(n int64, verdict outcome.Verdict) wire.Call {
 		return wire.Call{Amounts: map[string]int64{"n": n * effect.AmountUnit}, Verdict: verdict, Approver: string(verdict)}

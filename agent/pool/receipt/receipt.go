@@ -51,11 +51,11 @@ type Receipt struct {
 	Consumer string `json:"consumer"` // the agent that asked
 	Call     string `json:"call"`     // the consumer's random id of the call
 	Model    string `json:"model"`
-	Weights  string `json:"weights"` // digest of the model's file
-	Setup    string `json:"setup"`   // see [Server.Setup]
-	Path     string `json:"path"`    // such as /v1/chat/completions
-	Request  string `json:"request"` // as the consumer sent it
-	Response string `json:"answer"`  // digest of the response's bytes as they were sent
+	Weights  string `json:"weights"`  // digest of the model's file
+	Setup    string `json:"setup"`    // see [Server.Setup]
+	Path     string `json:"path"`     // such as /v1/chat/completions
+	Request  string `json:"request"`  // as the consumer sent it
+	Response string `json:"response"` // digest of the response's bytes as they were sent
 
 	// What the response cost, and what the consumer then had left at the provider, in millionths of a credit.
 	Cost    int64 `json:"cost_micro,omitempty"`

@@ -26,7 +26,7 @@ announce: []
 backup:
   enabled: true
   schedule: "*/10 * * * *"
-  folder: ledger # directory on that volume; choose a new one if a recovery lost entries that the backup contains
+  dir: ledger # directory on that volume; choose a new one if a recovery lost entries that the backup contains
   storage: {size: 50Gi, className: "", accessMode: ReadWriteOnce}
 
 # How long voters retain entries, such as 90d (see docs/cluster/retention.md). Read replicas use the constitution's history_days.

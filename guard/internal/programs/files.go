@@ -101,7 +101,7 @@ func isDisposable(at paths.Place) bool {
 	return at.Where == effect.InCache || at.Where == effect.InTemp
 }
 
-var programDirs = lexicon.List("program-folders")
+var programDirs = lexicon.List("program-dirs")
 
 func isProgram(file string) bool {
 	return slices.ContainsFunc(programDirs, func(dir string) bool { return paths.Under(file, dir) })
@@ -148,7 +148,7 @@ func matchesHandwritten(name string) bool {
 
 var sourceExtensions = lexicon.List("source-extensions")
 
-var dataDirs = lexicon.List("data-folders")
+var dataDirs = lexicon.List("data-dirs")
 
 // holdsWork reports whether a directory of the project contains work that no tool can create again. It decides by the
 // directory's name, the call and git. A call that deletes a directory and creates it again is only a new build.
@@ -189,11 +189,11 @@ func isTransient(rel string) bool {
 
 // callMakesDirs reports whether the call contains a command that creates directories.
 func callMakesDirs(sh *shell.Shell) bool {
-	found, known := sh.Past["makes folders"]
+	found, known := sh.Past["makes directories"]
 	if !known {
 		sh.ChargeScan(sh.Text)
 		found = match.Any(act.Words(sh.Text), makers...)
-		sh.Past["makes folders"] = found
+		sh.Past["makes directories"] = found
 	}
 	return found
 }

@@ -438,7 +438,7 @@ func handlePlatform(sh *shell.Shell, args []string, in string) string {
 
 // phoneDirs lists the personal directories of a phone. Download/all stands for the whole directory, because a single
 // download is not personal.
-var phoneDirs = lexicon.List("phone-folders")
+var phoneDirs = lexicon.List("phone-dirs")
 
 // handleADB handles adb. The files are on the phone, where photos and documents count like those in the home. An
 // emulator has nothing to lose.

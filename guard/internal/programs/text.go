@@ -262,7 +262,7 @@ func showsOthers(args []string, pattern string) bool {
 	return second != "" && !selectsNoSecrets(second)
 }
 
-var sourceDirs = lexicon.List("source-folders")
+var sourceDirs = lexicon.List("source-dirs")
 
 // isModule reports whether a path is a directory of source code that is only named like a store of secrets, such as
 // src/credentials.

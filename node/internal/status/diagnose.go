@@ -177,7 +177,7 @@ func (d *diagnosis) checkUpkeep() {
 			"The ledger is not affected, but this node cannot list, search or export calls.",
 			"Check the node’s log for the cause, fix it, and restart the node.")
 	}
-	if d.WordsOnly {
+	if d.KeywordSearchOnly {
 		d.add("embeddings-fail", wire.SeverityNotice, "The embedding endpoint of "+d.Node+" is failing",
 			"Memory search has fallen back to keyword matching.", "Start the endpoint. Check the node’s log "+
 				"for the error.")
@@ -208,7 +208,7 @@ func (d *diagnosis) checkUpkeep() {
 
 // checkTwins finds the nodes that run twice, and other generations of the region.
 func (d *diagnosis) checkTwins() {
-	for _, t := range d.Twins {
+	for _, t := range d.Duplicates {
 		where := ", at " + t.First + " and at " + t.Second + " (last seen " + t.Seen + ")"
 		if t.Kind == wire.TwinRegion {
 			d.add("twin-region", wire.SeverityFault, "Region "+d.Region+" is running twice"+where,

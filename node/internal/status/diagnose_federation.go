@@ -128,7 +128,7 @@ func (d *diagnosis) checkUnknownRegions() {
 	missing := d.MissingRegions()
 	var unheard []string
 	for i := range d.Regions {
-		if other := &d.Regions[i]; other.Unheard && !slices.Contains(missing, other.Region) {
+		if other := &d.Regions[i]; other.NotSeenYet && !slices.Contains(missing, other.Region) {
 			unheard = append(unheard, other.Region)
 		}
 	}

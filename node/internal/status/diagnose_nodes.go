@@ -143,8 +143,9 @@ func (d *diagnosis) checkRecords() {
 // checkDenials reports what would open the breaker of an agent without instances. It is only a notice, because a rule
 // may deny calls all day as intended.
 func (d *diagnosis) checkDenials() {
-	if len(d.OftenDenied) > 0 {
-		d.add("frequent-denials", wire.SeverityNotice, "Rules frequently deny calls of "+format.List(d.OftenDenied),
+	if len(d.FrequentlyDenied) > 0 {
+		d.add("frequent-denials", wire.SeverityNotice,
+			"Rules frequently deny calls of "+format.List(d.FrequentlyDenied),
 			"Other calls still run, because denials do not open the circuit breaker of an agent with instances.",
 			"Run `bizra log --denied` to see whether a user is probing the agent or a rule is too strict.")
 	}

@@ -51,7 +51,7 @@ func TestDiagnose_ReportsDelayedAttestationOnce(t *testing.T) {
 }
 
 func TestDiagnose_NamesAgentsWithFrequentDenials(t *testing.T) {
-	s := &wire.Status{Region: "a", Node: "a-1", Role: wire.RoleVoter, Ready: true, OftenDenied: []string{"shop"}}
+	s := &wire.Status{Region: "a", Node: "a-1", Role: wire.RoleVoter, Ready: true, FrequentlyDenied: []string{"shop"}}
 	s.Raft.Leader = "a-1"
 
 	found := status.Diagnose(s, time.Now())
@@ -259,7 +259,7 @@ func TestDiagnose_GivesCodeAndAdviceForEachProblem(t *testing.T) {
 				{Name: "a-2", Suffrage: "voter"},
 				{Name: "a-3", Suffrage: "voter"},
 			},
-			Regions: []wire.RegionStatus{{Region: "b", Connected: 1, Heard: time.Now().UTC().Format(time.RFC3339)}},
+			Regions: []wire.RegionStatus{{Region: "b", Connected: 1, LastSeen: time.Now().UTC().Format(time.RFC3339)}},
 		}
 
 		s.Raft.Leader = "a-1"
@@ -305,7 +305,7 @@ func TestDiagnose_ReportsProblemWithAdvice(t *testing.T) {
 	}{
 		{wire.Status{Expiries: expiry("2026-03-02T12:00:00Z")}, "fault expired", "--tls-cert"},
 		{wire.Status{Expiries: expiry("2026-03-04T12:00:00Z")}, "notice expires", "2026-03-04"},
-		{wire.Status{Twins: []wire.TwinStatus{{Kind: wire.TwinRegion}}}, "fault twin-region", "Region a is running twice"},
+		{wire.Status{Duplicates: []wire.DuplicateStatus{{Kind: wire.TwinRegion}}}, "fault twin-region", "Region a is running twice"},
 		{wire.Status{Disk: &wire.DiskStatus{Low: true, FreeBytes: 1, MinBytes: 2}}, "fault disk-full", "left, so the node accepts only"},
 		{
 			wire.Status{Disk: &wire.DiskStatus{FreeBytes: 1 << 30}, SetAside: []wire.SetAside{{Region: "b", Stores: 1, Bytes: 1 << 30}}},

@@ -171,7 +171,7 @@ func (rp *Reporter) addAttestationStatus(status *wire.Status) error {
 	for _, heard := range rp.Router.LocalOnly().Regions {
 		if _, known := rp.Roster.Document().Region(heard.Region); known && heard.Region != rp.DataDir.Identity.Region {
 			of := regionStatusOf(status, heard.Region)
-			of.Heard = formatTime(heard.Heard)
+			of.LastSeen = formatTime(heard.Heard)
 			of.Connected = heard.Connected
 		}
 	}
@@ -271,9 +271,9 @@ func markSilent(s *wire.Status, now time.Time) {
 		r := &s.Regions[i]
 
 		// A node that has just started may not have received anything yet.
-		noContact := r.Connected == 0 && !recent(r.Heard)
-		r.Unheard = noContact && recent(s.Started)
-		r.Silent = noContact && !r.Unheard
+		noContact := r.Connected == 0 && !recent(r.LastSeen)
+		r.NotSeenYet = noContact && recent(s.Started)
+		r.Silent = noContact && !r.NotSeenYet
 	}
 }
 

@@ -78,7 +78,7 @@ func TestMarkSilent(t *testing.T) {
 		s := &wire.Status{
 			Role:    c.role,
 			Started: formatTime(now.Add(-c.started)),
-			Regions: []wire.RegionStatus{{Heard: formatTime(now.Add(-c.heard)), Connected: c.connected}},
+			Regions: []wire.RegionStatus{{LastSeen: formatTime(now.Add(-c.heard)), Connected: c.connected}},
 		}
 		markSilent(s, now)
 		if s.Regions[0].Silent != c.want {

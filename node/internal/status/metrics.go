@@ -59,11 +59,11 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		diskSync: set.Histogram("disk_sync_seconds",
 			"Time to append entries to the Raft log and sync it to disk, measured on every voter.",
 			buckets(0.00025, 2, 16)),
-		Leading:   set.Gauge("raft_leading", "Whether this node is the leader of its region (1) or not (0)."),
+		Leading:   set.Gauge("raft_is_leader", "Whether this node is the leader of its region (1) or not (0)."),
 		snapshots: set.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
 		persist: set.Histogram("raft_snapshot_seconds",
 			"Time to take a snapshot, including syncing the state and truncating the Raft log.", buckets(0.001, 2, 15)),
-		checkpoints: set.Counter("fsm_seals_total", "Total checkpoints applied by the state machine."),
+		checkpoints: set.Counter("fsm_checkpoints_total", "Total checkpoints applied by the state machine."),
 		scores:      newScores(set),
 	}
 

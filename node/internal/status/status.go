@@ -43,31 +43,31 @@ import (
 
 // Reporter reads the parts of a node. All exported fields are required. It is safe for concurrent use.
 type Reporter struct {
-	Program      string // its version
-	Started      time.Time
-	DataDir      *datadir.DataDir
-	Host         host.Host
-	HTTPAddress  func() string
-	Wall         func() time.Time
-	Failure      func() error // why the node has stopped, or nil
-	CaughtUp     func() bool  // the voter has applied everything that was committed before it started
-	MaySign      func() error // see [attester.LossDetector.Check]
-	State        fsm.ViewOpener
-	Roster       *voters.Roster
-	ReadReplica  *readreplica.Replica
-	PeerManager  *p2p.PeerManager
-	StatusClient *voters.StatusClient
-	Twins        *voters.DuplicateDetector
-	Versions     *voters.Versions
-	Chooser      *amend.Driver
-	Router       *gossip.Router
-	Liveness     *members.Service
-	Voters       func() *voters.Voters  // nil on a read replica
-	Mirrors      func() *follow.Mirrors // nil on a read replica, and if there are no other regions
-	Attest       func() attest.MachineStatus
-	WordsOnly    func() bool
-	DirMissing   func() bool // the data directory is gone
-	Logger       *slog.Logger
+	Program           string // its version
+	Started           time.Time
+	DataDir           *datadir.DataDir
+	Host              host.Host
+	HTTPAddress       func() string
+	Wall              func() time.Time
+	Failure           func() error // why the node has stopped, or nil
+	CaughtUp          func() bool  // the voter has applied everything that was committed before it started
+	MaySign           func() error // see [attester.LossDetector.Check]
+	State             fsm.ViewOpener
+	Roster            *voters.Roster
+	ReadReplica       *readreplica.Replica
+	PeerManager       *p2p.PeerManager
+	StatusClient      *voters.StatusClient
+	Duplicates        *voters.DuplicateDetector
+	Versions          *voters.Versions
+	Chooser           *amend.Driver
+	Router            *gossip.Router
+	Liveness          *members.Service
+	Voters            func() *voters.Voters  // nil on a read replica
+	Mirrors           func() *follow.Mirrors // nil on a read replica, and if there are no other regions
+	Attest            func() attest.MachineStatus
+	KeywordSearchOnly func() bool
+	DirMissing        func() bool // the data directory is gone
+	Logger            *slog.Logger
 
 	History       *History
 	Certificates  *attester.CertificateCache
@@ -172,7 +172,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.Ready = status.ReasonCode == ""
 	status.ReloadFailed = rp.ReloadFailed.Load()
 	status.IndexFailed = rp.IndexFailed.Load()
-	status.WordsOnly = rp.WordsOnly()
+	status.KeywordSearchOnly = rp.KeywordSearchOnly()
 	status.Expiries = rp.listExpiries()
 
 	names := nodeNames(rp.Roster.ByID())
@@ -207,14 +207,14 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	}
 
 	status.Regions = rp.Regions()
-	status.Twins = rp.listTwins()
+	status.Duplicates = rp.listTwins()
 
 	var err1, err2, err3, err4 error
 	status.StateVersion, err1 = rp.Versions.Status()
 	status.OpenBreakers, err2 = rp.openBreakers()
 	status.OpenBreakers = status.OpenBreakers[:min(len(status.OpenBreakers), listedBreakersMax)]
 	status.Gaps, err3 = rp.recordGaps()
-	status.OftenDenied, err4 = rp.listOftenDenied()
+	status.FrequentlyDenied, err4 = rp.listOftenDenied()
 	return status, errors.Join(err1, err2, err3, err4,
 		rp.addLedgerStatus(&status.Ledger), rp.addAttestationStatus(status), rp.addRecoveryStatus(status))
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func (rp *Reporter) listTwins() (list []wire.TwinStatus) {
-	for _, tw := range rp.Twins.Found() {
-		s := wire.TwinStatus{
+func (rp *Reporter) listTwins() (list []wire.DuplicateStatus) {
+	for _, tw := range rp.Duplicates.Found() {
+		s := wire.DuplicateStatus{
 			Kind:   wire.TwinNode,
 			Name:   cmp.Or(rp.Roster.Name(tw.Peer), tw.Peer.String()),
 			First:  tw.Addresses[0],

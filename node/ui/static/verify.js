@@ -15,7 +15,7 @@ async function read(field, offer) {
   const file = $(field).files[0]
   if ($(offer)) $(offer).hidden = !!file
   const from = file?.slice(0, 2 << 20) ?? await fetch($(offer).firstElementChild.href)
-  if (from.ok === false) throw new Error(`${from.url} answers with the status ${from.status}.`)
+  if (from.ok === false) throw new Error(`${from.url} responds with the status ${from.status}.`)
   return new Uint8Array(await from.arrayBuffer())
 }
 

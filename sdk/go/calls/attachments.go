@@ -166,7 +166,7 @@ func Shorten(call *wire.Call) {
 	if len(call.Arguments) <= listedArgumentsMax {
 		return
 	}
-	call.ArgumentsCut = true
+	call.ArgumentsTruncated = true
 
 	input, _ := parseArguments(call.Arguments) // it was encoded from a value
 	if input.Kind() == pci.ObjectKind {

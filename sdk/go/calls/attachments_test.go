@@ -32,7 +32,7 @@ func TestShorten_PaddingHidesNoArgument(t *testing.T) {
 	} {
 		row := rowWithInput(t, "{"+padding+`"z":90000}`)
 		Shorten(&row.Call)
-		if !row.ArgumentsCut {
+		if !row.ArgumentsTruncated {
 			t.Errorf("the arguments %s are not marked as cut", row.Arguments)
 		}
 		if !json.Valid([]byte(row.Arguments)) {

@@ -58,7 +58,7 @@ func isInPeriod(query *wire.CallQuery, call *wire.Call) bool {
 
 // RuleNames returns the rules that a call's row names. Some may be "".
 func RuleNames(call *wire.Call) []string {
-	return slices.Concat([]string{call.Rule, call.ClaimedRule}, call.OtherRules, call.Trials)
+	return slices.Concat([]string{call.Rule, call.ClaimedRule}, call.OtherRules, call.AuditRules)
 }
 
 // AgentNames returns the values of [wire.CallQuery.Agent] that select an agent. name is [wire.Call.Agent].

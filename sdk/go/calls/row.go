@@ -42,7 +42,7 @@ type Row struct {
 
 	// The SHA-256 digests of the attachments; see [Row.ReadAttachments].
 	InputSum        []byte `json:"input,omitempty"`
-	DescriptionSum  []byte `json:"purpose,omitempty"`
+	DescriptionSum  []byte `json:"description_sum,omitempty"`
 	ConversationSum []byte `json:"conversation_sum,omitempty"`
 	KeySum          []byte `json:"key_sum,omitempty"`
 	OutputSum       []byte `json:"output_sum,omitempty"` // of the call's own entry
@@ -61,18 +61,18 @@ func Of(recorded *entry.Entry) *Row {
 
 	digest := recorded.Envelope.Digest()
 	row := &Row{Call: wire.Call{
-		ID:      strconv.FormatInt(recorded.Index, 10),
-		Entry:   new(recorded.Index),
-		Digest:  hex.EncodeToString(digest[:]),
-		At:      outcome.Time(recorded.ClockMillis()).String(),
-		AgentID: recorded.Envelope.Sender.AgentID,
-		Session: recorded.Outcome.Session,
-		Tool:    recorded.Tool(),
-		Effects: append([]effect.Effect{}, recorded.Effects()...),
-		Verdict: recorded.Outcome.Verdict,
-		Trials:  recorded.Outcome.Trials,
-		Retries: recorded.Outcome.Retries,
-		Repeats: recorded.Outcome.Repeats,
+		ID:         strconv.FormatInt(recorded.Index, 10),
+		Entry:      new(recorded.Index),
+		Digest:     hex.EncodeToString(digest[:]),
+		At:         outcome.Time(recorded.ClockMillis()).String(),
+		AgentID:    recorded.Envelope.Sender.AgentID,
+		Session:    recorded.Outcome.Session,
+		Tool:       recorded.Tool(),
+		Effects:    append([]effect.Effect{}, recorded.Effects()...),
+		Verdict:    recorded.Outcome.Verdict,
+		AuditRules: recorded.Outcome.AuditRules,
+		Retries:    recorded.Outcome.Retries,
+		Repeats:    recorded.Outcome.Repeats,
 	}}
 
 	if recorded.Outcome.Agent != nil {

@@ -85,7 +85,7 @@ func (p *Payload) detachFreeText(mode string) (*Payload, []attachment.Attachment
 // freeTextFields returns the fields of an action's payload.data that hold free text, and can be detached.
 func freeTextFields(actionName string) []string {
 	if actionName == action.SessionTransition {
-		return []string{"reason", "input", "folders", "meta.description", "meta.rationale"}
+		return []string{"reason", "input", "directories", "meta.description", "meta.rationale"}
 	}
 	return []string{"reason"}
 }

@@ -352,7 +352,7 @@ var ErrNoEffects = errors.New("the call has a private command but no effects: se
 // input has a command or cmd field and Sender.Effects is nil.
 func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 	// A call that names its own directories may run on another machine, about which this disk says nothing.
-	leftToRegion := (sender.Effects == nil || p.hasField("folders")) && sender.Attachments != AttachmentsNone
+	leftToRegion := (sender.Effects == nil || p.hasField("directories")) && sender.Attachments != AttachmentsNone
 	if leftToRegion || !p.IsCall() || p.hasField("effects") {
 		return p, nil
 	}

@@ -15,7 +15,7 @@ type Directories struct {
 	Home    string
 }
 
-// Fields returns the object in data.folders.
+// Fields returns the object in data.directories.
 func (d Directories) Fields() map[string]any {
 	return map[string]any{"dir": d.Dir, "project": d.Project, "home": d.Home}
 }
@@ -54,5 +54,5 @@ func (p *Payload) withDirectories(sender Sender) (*Payload, error) {
 	if !hasInput || len(attachment.DigestsIn(input)) > 0 {
 		return p, nil
 	}
-	return p.With("folders", dirs.Fields())
+	return p.With("directories", dirs.Fields())
 }

@@ -93,11 +93,11 @@ func TestInbox_ListsCallsWithLongInputs(t *testing.T) {
 		input := client.DeriveSalt(text.Salt, `"`+long+`"`)
 		dirs := client.DeriveSalt(text.Salt, `{"dir":"`+long+`"}`)
 		payload.Data = must(pci.FromGo(map[string]any{
-			"session": "s",
-			"tool":    "note",
-			"request": must(text.Digest()).Fields(),
-			"input":   must(input.Digest()).Fields(),
-			"folders": must(dirs.Digest()).Fields(),
+			"session":     "s",
+			"tool":        "note",
+			"request":     must(text.Digest()).Fields(),
+			"input":       must(input.Digest()).Fields(),
+			"directories": must(dirs.Digest()).Fields(),
 		}))
 
 		proof := must(region.Complete(ctx, payload, sender))

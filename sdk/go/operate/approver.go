@@ -141,12 +141,12 @@ func (a *Approver) listCalls(ctx context.Context, digits string, withOthers bool
 	return list, err
 }
 
-// addCallsForOthers adds the calls of an unfiltered list that l lacks, and marks them as NotYours.
+// addCallsForOthers adds the calls of an unfiltered list that l lacks, and marks them as NeedsOtherKey.
 func (l *PendingCalls) addCallsForOthers(all PendingCalls) {
 	l.More = all.More
 	for _, call := range all.Calls {
 		if !slices.ContainsFunc(l.Calls, func(own PendingCall) bool { return own.Entry == call.Entry }) {
-			call.NotYours = true
+			call.NeedsOtherKey = true
 			l.Calls = append(l.Calls, call)
 		}
 	}
@@ -163,7 +163,7 @@ func (l *PendingCalls) addLocalCalls(ctx context.Context, workstation Workstatio
 	listed := len(l.Calls)
 	l.Calls = workstation.Complete(ctx, l.Calls, digits, localAdditionsMax)
 	for i := listed; i < len(l.Calls); i++ {
-		l.Calls[i].NotYours = false
+		l.Calls[i].NeedsOtherKey = false
 	}
 }
 
@@ -286,10 +286,10 @@ func (c *PendingCall) checkApproval(choice Choice) error {
 	switch {
 	case c.Warning != "":
 		return errors.New(c.Warning)
-	case c.NotYours && c.NeedsTeam():
+	case c.NeedsOtherKey && c.NeedsTeam():
 		return fmt.Errorf("you cannot approve this call: it requires an approver in %s, whose owner is not %s",
 			c.Needs(), c.Owner)
-	case c.NotYours:
+	case c.NeedsOtherKey:
 		return fmt.Errorf("you cannot approve this call: it requires %s", c.Needs())
 	case c.Hidden:
 		return errors.New("review this call's arguments before approving it")

@@ -17,7 +17,7 @@ func TestCheck_RejectsCallForAnotherKey(t *testing.T) {
 	call := confirmedCall()
 	check.NoError(t, call.Check(ApproveOnce))
 
-	call.NotYours = true
+	call.NeedsOtherKey = true
 	wantError(t, call.Check(ApproveOnce), "you cannot approve this call")
 }
 
@@ -67,6 +67,6 @@ func TestAddCallsForOthers_MarksOnlyUnlistedCalls(t *testing.T) {
 
 	list.addCallsForOthers(PendingCalls{Calls: []PendingCall{own, other}})
 
-	other.NotYours = true
+	other.NeedsOtherKey = true
 	check.Equal(t, list.Calls, []PendingCall{own, other})
 }

@@ -30,7 +30,7 @@ type PendingCall struct {
 	wire.Request
 
 	ID      string `json:"id"` // see [wire.RequestName]
-	Dir     string `json:"folder,omitempty"`
+	Dir     string `json:"dir,omitempty"`
 	Summary string `json:"summary"` // single line, with secrets redacted
 
 	// Input is never truncated, because the end of a command can matter more than its start. For a local call, it may
@@ -39,11 +39,11 @@ type PendingCall struct {
 	Context []Argument `json:"-"` // facts from the application
 	Excerpt string     `json:"-"` // untrusted input that a local call's target came from, or ""; see [ReportCall]
 
-	Origins  string `json:"origins,omitempty"`   // where the targets of a local call come from
-	Local    bool   `json:"local,omitempty"`     // made by an agent on this machine
-	Project  string `json:"project,omitempty"`   // project in which its rule can be always approved, or ""
-	Warning  string `json:"warning,omitempty"`   // why the call must not be approved here
-	NotYours bool   `json:"not_yours,omitempty"` // another key must approve it
+	Origins       string `json:"origins,omitempty"`         // where the targets of a local call come from
+	Local         bool   `json:"local,omitempty"`           // made by an agent on this machine
+	Project       string `json:"project,omitempty"`         // project in which its rule can be always approved, or ""
+	Warning       string `json:"warning,omitempty"`         // why the call must not be approved here
+	NeedsOtherKey bool   `json:"needs_other_key,omitempty"` // another key must approve it
 }
 
 // Argument is one named value of a call, in full.

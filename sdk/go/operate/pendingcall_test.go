@@ -69,7 +69,7 @@ func TestPendingCall_ApprovableOnlyIfInputIsShown(t *testing.T) {
 	for name, test := range map[string]struct{ bound, attached, shown string }{
 		"an attachment":       {`{"tool":"refund","input":` + signed + `}`, input.Text, "refund amount=90000"},
 		"another attachment":  {`{"tool":"refund","input":` + signed + `}`, `{"amount":5}`, ""},
-		"private directories": {`{"tool":"refund","input":{},"folders":` + signed + `}`, "", ""},
+		"private directories": {`{"tool":"refund","input":{},"directories":` + signed + `}`, "", ""},
 		"another tool":        {`{"tool":"transfer","input":{}}`, "", ""},
 	} {
 		request := requestWith(refund)

@@ -65,7 +65,7 @@ func describePolicy(report *certificate.BundleReport) string {
 	if analysis := report.Entry.Analysis; analysis != nil && !strings.HasPrefix(hash, analysis.Policy) {
 		text += ", and the region's own rules"
 	}
-	if local := report.Entry.Envelope.Payload.Data.At("meta", "judged_by").String(); local != "" && local != hash {
+	if local := report.Entry.Envelope.Payload.Data.At("meta", "evaluated_by").String(); local != "" && local != hash {
 		text += fmt.Sprintf("; the agent reports that its machine applied constitution %.*s", hashDigits, local)
 	}
 	return text

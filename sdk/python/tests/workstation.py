@@ -46,7 +46,7 @@ def recorded():
     for (line,) in lines:
         part = json.loads(line)
         records.setdefault(part["id"], {}).update(part)
-    return [record for record in records.values() if record.get("folder") == os.getcwd()]
+    return [record for record in records.values() if record.get("dir") == os.getcwd()]
 
 
 def results():

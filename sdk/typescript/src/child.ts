@@ -27,7 +27,7 @@ export interface Answer {
 export function findProgram(given?: string): string[] {
   const chosen = given || process.env.BIZRA_GUARD;
   if (chosen) return [chosen];
-  const onPath = (process.env.PATH ?? "").split(delimiter).filter(isAbsolute).map((folder) => join(folder, "bizra-guard"));
+  const onPath = (process.env.PATH ?? "").split(delimiter).filter(isAbsolute).map((dir) => join(dir, "bizra-guard"));
   const found = [fileURLToPath(new URL("../bin/bizra-guard", import.meta.url)), ...onPath].find(existsSync);
   return found ? [found] : ["bizra", "guard"];
 }

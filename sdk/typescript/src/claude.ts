@@ -35,8 +35,8 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
 
   // With the CLI's own ids, a call that bizra's installed hook also sees is recorded once.
   // A built-in tool has no conversation, because that hook knows none, and must ask for the same approval.
-  const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: folder }: PreToolUseHookInput) =>
-    ({ session, call, folder, conversation: tool.startsWith("mcp__") ? session : undefined });
+  const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: dir }: PreToolUseHookInput) =>
+    ({ session, call, dir, conversation: tool.startsWith("mcp__") ? session : undefined });
 
   // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.
   const judge = async (event: PreToolUseHookInput, input: unknown, paused = false): Promise<Denied | undefined> => {

@@ -99,8 +99,8 @@ export class Client {
    * `session` is the receipt of the previous step or the ID of a new session.
    */
   call(session: Receipt | string, tool: string, input?: unknown, data: StepData = {}): Promise<Receipt> {
-    const folders = input === undefined ? undefined : workingFolders();
-    const call = { folders, ...described(data), tool, input };
+    const directories = input === undefined ? undefined : workingDirectories();
+    const call = { directories, ...described(data), tool, input };
     if (typeof session === "string") return this.record("session.transition", { ...call, session });
     return this.record("session.transition", call, session);
   }
@@ -128,7 +128,7 @@ export class Client {
 
     const attachments: Attachment[] = [];
     const place = parent ? { session: parent.session } : { region: policy.region };
-    const fields = detach({ ...place, ...data }, ["reason", "input", "folders", "text"], attachments);
+    const fields = detach({ ...place, ...data }, ["reason", "input", "directories", "text"], attachments);
     if (fields.meta) fields.meta = detach(fields.meta as Record<string, unknown>, ["description", "rationale"], attachments);
 
     const opensSession = action === "session.open" || action === "session.transition";
@@ -274,7 +274,7 @@ function described({ description, ...data }: StepData): Record<string, unknown> 
 }
 
 /** Returns the directories against which the leader resolves the paths of a call. */
-function workingFolders() {
+function workingDirectories() {
   const dir = process.cwd();
   const home = homedir();
   for (let at = dir; at !== home && at !== dirname(at); at = dirname(at)) {

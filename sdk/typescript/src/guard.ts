@@ -127,7 +127,7 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; conversation?: string; call?: string; folder?: string; defaults?: string[] };
+export type Origin = { session?: string; conversation?: string; call?: string; dir?: string; defaults?: string[] };
 
 export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
 
@@ -166,7 +166,7 @@ async function ask(tool: string, input: unknown, declared: Declaration | undefin
   let answer: Answer, judged: string, guard: Child;
   try {
     judged = encode(input);
-    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, conversation, step, tool, declared });
+    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", dir: process.cwd(), ...origin, ...ids, conversation, step, tool, declared });
     guard = startedChild();
     answer = await guard.ask(`${request},"context":${sessions.getStore()?.context ?? "null"},"input":${judged}`);
   } catch (error) {

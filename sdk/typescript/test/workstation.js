@@ -33,7 +33,7 @@ export async function records() {
   for (const line of stdout.split("\n").filter(Boolean).map(JSON.parse)) {
     calls.set(line.id, { ...calls.get(line.id), ...line });
   }
-  return [...calls.values()].filter((call) => call.folder === process.cwd());
+  return [...calls.values()].filter((call) => call.dir === process.cwd());
 }
 
 export const federationDocument = () => readFileSync(join(homedir(), ".bizra/region/federation.json"));

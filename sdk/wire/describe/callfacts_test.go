@@ -16,7 +16,7 @@ func TestCallFacts_Command(t *testing.T) {
 		"refund amount=900 order=A-1042":      {Arguments: `{"amount":900,"order":"A-1042"}`},
 		`refund amount=900 note="x amount=1"`: {Arguments: `{"amount":900,"note":"x amount=1"}`},
 		`refund "a=1 b"=2`:                    {Arguments: `{"a=1 b":2}`},
-		`refund "{\"amount\":9…"`:             {Arguments: `{"amount":9…`, ArgumentsCut: true},
+		`refund "{\"amount\":9…"`:             {Arguments: `{"amount":9…`, ArgumentsTruncated: true},
 		"refund (arguments erased)":           {ArgumentsState: wire.ArgumentsErased},
 		"refund (arguments not on this node)": {ArgumentsState: wire.ArgumentsUnavailable},
 		"refund (arguments private)":          {ArgumentsState: wire.ArgumentsPrivate, Description: "Read the changelog"},

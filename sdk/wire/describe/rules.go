@@ -34,7 +34,7 @@ func RulesOf(c *wire.Call) string {
 	if c.ClaimedRule != "" {
 		names = append(names, action.Word(c.ClaimedRule)+" (claimed)")
 	}
-	for _, name := range c.Trials {
+	for _, name := range c.AuditRules {
 		names = append(names, name+" (trial)")
 	}
 	return strings.Join(names, ", ")

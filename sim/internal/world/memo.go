@@ -30,7 +30,7 @@ const (
 	memoEvidence    = "evidence"     // both signatures verified
 	memoPattern     = "pattern"      // parsed and verified
 	memoReexecution = "re-execution" // of an entry
-	memoUnsigned    = "seal"         // computed and compared
+	memoStateHash   = "state hash"   // computed and compared
 	memoCertified   = "certified"    // certificate recorded in a state
 	memoSignature   = "signature"    // of a heartbeat, digest or roster, verified
 )

@@ -282,7 +282,7 @@ func (c *sharedMirror) ApplyCheckpoint(unsigned *entry.UnsignedCheckpoint) (err 
 
 	input := binary.BigEndian.AppendUint64(unsigned.Body(), uint64(unsigned.Number)) //nolint:gosec // never negative
 	key := c.ledger.memo.extend(c.at.key.fed, "seal", input)
-	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoUnsigned, func(m *fsm.Machine) error {
+	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoStateHash, func(m *fsm.Machine) error {
 		return m.ApplyCheckpoint(unsigned)
 	})
 	return err

@@ -44,7 +44,7 @@ func (c *child) call() error {
 
 	c.calls++
 	from := time.Now()
-	_, err := fmt.Fprintf(c.in, `{"id":%d,"op":"begin","agent":"bench","session":"s","call":"%d","folder":%q,%s}`+"\n",
+	_, err := fmt.Fprintf(c.in, `{"id":%d,"op":"begin","agent":"bench","session":"s","call":"%d","dir":%q,%s}`+"\n",
 		c.calls, c.calls, c.folder, fmt.Sprintf(tool, c.calls))
 	answer, err2 := c.answers.ReadString('\n')
 	isAllowed := strings.Contains(answer, `"decision":"allow"`) && !strings.Contains(answer, `"warning"`)

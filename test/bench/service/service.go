@@ -94,9 +94,9 @@ func (s *service) start(ctx context.Context) error {
 		return err
 	}
 
-	var status struct{ Process int }
+	var status struct{ PID int }
 	err = s.ask(ctx, &status, "status")
-	s.pid = status.Process
+	s.pid = status.PID
 	return err
 }
 

@@ -27,7 +27,7 @@ func (c Calls) Step(id string, n int, head string) Step {
 	start := int(crc32.ChecksumIEEE([]byte(id)) >> 2)
 	call := c[(start+n)%len(c)]
 
-	data := map[string]any{"session": id, "tool": call.Tool, "input": call.Input, "folders": call.Directories}
+	data := map[string]any{"session": id, "tool": call.Tool, "input": call.Input, "directories": call.Directories}
 	if n > 0 {
 		data["previous"] = "done"
 	}
@@ -49,7 +49,7 @@ func LoadCalls(path string) (calls Calls, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %d of %s: %w", len(calls)+1, path, err)
 		}
-		calls = append(calls, Call{value.At("tool").String(), value.At("input"), value.At("folders")})
+		calls = append(calls, Call{value.At("tool").String(), value.At("input"), value.At("directories")})
 	}
 
 	if len(calls) == 0 {
@@ -71,7 +71,7 @@ func sampleCalls() (lines []byte) {
 	type object = map[string]any
 	add := func(tool string, input object) {
 		folders := object{"dir": project, "project": project, "home": "/home/ada"}
-		line, _ := json.Marshal(object{"tool": tool, "input": input, "folders": folders}) // these types cannot fail
+		line, _ := json.Marshal(object{"tool": tool, "input": input, "directories": folders}) // these types cannot fail
 		lines = append(append(lines, line...), '\n')
 	}
 

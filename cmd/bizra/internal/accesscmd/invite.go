@@ -315,7 +315,7 @@ func (opts *inviteOptions) showJoinCommand(cmd *cobra.Command, invite *grant.Inv
 		"name":      invite.Name,
 		"role":      line.Role,
 		"region":    line.Region,
-		"line":      line.String(),
+		"code":      line.String(),
 		"command":   command,
 		"addresses": line.Addresses,
 		"expires":   expires.UTC().Format(time.RFC3339),

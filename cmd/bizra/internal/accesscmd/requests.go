@@ -229,16 +229,17 @@ func printRequests(w io.Writer, found *wire.AccessRequests) {
 			"Run `bizra access accept FINGERPRINT` only with the fingerprint shown on the node itself.")
 	}
 
-	if len(found.Unheard) > 0 {
+	if len(found.MissingVoters) > 0 {
 		fmt.Fprintln(w, missingVotersText(found, "\n")+".")
 	}
 }
 
 // missingVotersText says after a separator whose requests are missing. It returns "" if all voters have responded.
 func missingVotersText(found *wire.AccessRequests, separator string) string {
-	if len(found.Unheard) == 0 {
+	if len(found.MissingVoters) == 0 {
 		return ""
 	}
-	return separator + "Could not list the pending requests on " + terminal.Escape(strings.Join(found.Unheard, ", ")) +
+	return separator + "Could not list the pending requests on " +
+		terminal.Escape(strings.Join(found.MissingVoters, ", ")) +
 		": only a voter can collect them, and only from reachable voters"
 }

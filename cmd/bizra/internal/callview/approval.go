@@ -160,7 +160,7 @@ func ApprovalState(call *operate.PendingCall) string {
 		return "approved until " + until.Format("15:04")
 	case call.State != outcome.RequestPending:
 		return string(call.State)
-	case call.NotYours:
+	case call.NeedsOtherKey:
 		return "waiting for " + call.Needs()
 	case call.Warning != "":
 		return "cannot be approved here"

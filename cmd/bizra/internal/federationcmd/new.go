@@ -154,8 +154,8 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 
 	result := struct {
 		trust.Summary
-		Homes []string          `json:"homes"`
-		Keys  map[string]string `json:"keys"` // public keys of the operators' and recovery keys, by file
+		DataDirs []string          `json:"data_dirs"`
+		Keys     map[string]string `json:"keys"` // public keys of the operators' and recovery keys, by file
 	}{summary, dataDirs, keys}
 
 	return cli.Show(cmd, result, func(w io.Writer) {

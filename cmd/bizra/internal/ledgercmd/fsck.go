@@ -63,12 +63,12 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	}
 
 	result := struct {
-		Home        string `json:"home"`
+		DataDir     string `json:"data_dir"`
 		Entries     int64  `json:"entries"`
-		From        int64  `json:"reexecuted_from"`
+		From        int64  `json:"replayed_from"`
 		Sessions    int64  `json:"sessions"`
 		Agents      int64  `json:"agents"`
-		Checkpoints int64  `json:"seals"`
+		Checkpoints int64  `json:"checkpoints"`
 		Applied     uint64 `json:"applied_index"`
 		Root        string `json:"root"`
 		State       string `json:"state"`
@@ -76,7 +76,7 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		Restart       *verify.Restart     `json:"restart,omitempty"`
 		MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
 	}{
-		Home:        opts.dataDir,
+		DataDir:     opts.dataDir,
 		Entries:     report.Entries,
 		From:        report.From,
 		Sessions:    report.Sessions,

@@ -252,7 +252,7 @@ func (s *shownCall) writeModel(w io.Writer, line terminal.LineFunc) {
 	if response.Interrupted {
 		faults = append(faults, "interrupted")
 	}
-	if response.Cut {
+	if response.Truncated {
 		faults = append(faults, "truncated by a token limit")
 	}
 	if response.BadArguments {

@@ -187,7 +187,7 @@ func runModelsEarnings(cmd *cobra.Command, _ []string) error {
 			return
 		}
 
-		fmt.Fprintln(w, "OWNER\tANSWERS\tPAID\tUSED")
+		fmt.Fprintln(w, "OWNER\tRESPONSES\tPAID\tUSED")
 		for _, from := range owners {
 			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n",
 				from.Owner, from.Responses, market.FormatCredits(from.Paid), market.FormatCredits(from.Used))

@@ -123,7 +123,7 @@ func greetReadReplica(cmd *cobra.Command, d *daemon.Daemon) error {
 		"federation": status.Federation,
 		"region":     status.Region,
 		"digest":     status.Document.Digest,
-		"home":       dir,
+		"data_dir":   dir,
 		"ready":      status.Ready,
 		"entries":    status.Ledger.Size,
 	}

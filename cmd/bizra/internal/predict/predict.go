@@ -63,7 +63,7 @@ func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 	dirs := sender.Directories
 	fields := map[string]any{"tool": tool, "input": input}
 	if dirs != (client.Directories{}) {
-		fields["folders"] = dirs.Fields()
+		fields["directories"] = dirs.Fields()
 	}
 	data, err := pci.FromGo(fields)
 	if err != nil {

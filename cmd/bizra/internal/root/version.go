@@ -31,7 +31,7 @@ type aboutProgram struct {
 	Go           string `json:"go"`
 	Platform     string `json:"platform"`
 	Kernel       string `json:"kernel"`
-	Processors   int    `json:"processors"`
+	CPUs         int    `json:"cpus"`
 	StateVersion int64  `json:"state_version"` // latest state version that this program knows
 }
 
@@ -52,7 +52,7 @@ func newCmdVersion() *cobra.Command {
 			return cli.Showf(cmd, v,
 				"bizra          %s\ncommit         %s%s\nbuilt          with %s for %s\nstate version  %d\n"+
 					"system         %s, %d CPUs\n",
-				v.Version, v.Commit, changed, v.Go, v.Platform, v.StateVersion, v.Kernel, v.Processors)
+				v.Version, v.Commit, changed, v.Go, v.Platform, v.StateVersion, v.Kernel, v.CPUs)
 		},
 	}
 }
@@ -64,7 +64,7 @@ func describeProgram(version string) aboutProgram {
 		Go:           runtime.Version(),
 		Platform:     runtime.GOOS + "/" + runtime.GOARCH,
 		Kernel:       "unknown",
-		Processors:   runtime.NumCPU(),
+		CPUs:         runtime.NumCPU(),
 		StateVersion: fsm.LatestStateVersion,
 	}
 	if info, ok := debug.ReadBuildInfo(); ok {

@@ -187,16 +187,16 @@ func parseObjectFlag(name, text string) (pci.Value, error) {
 }
 
 type checkResult struct {
-	Verdict outcome.Verdict `json:"verdict"`
-	Rule    string          `json:"rule"`
-	Message string          `json:"message,omitempty"`
-	Part    string          `json:"part,omitempty"`
-	Effects []effect.Effect `json:"effects"`
-	Layer   effect.Layer    `json:"layer,omitempty"`
-	Agent   *effect.Who     `json:"agent,omitempty"`  // only if the rules depend on it
-	By      []string        `json:"by,omitempty"`     // an approver must be all of these
-	Limits  []string        `json:"limits,omitempty"` // rules toward whose limits the call counts
-	Trials  []string        `json:"trials,omitempty"`
+	Verdict    outcome.Verdict `json:"verdict"`
+	Rule       string          `json:"rule"`
+	Message    string          `json:"message,omitempty"`
+	Part       string          `json:"part,omitempty"`
+	Effects    []effect.Effect `json:"effects"`
+	Layer      effect.Layer    `json:"layer,omitempty"`
+	Agent      *effect.Who     `json:"agent,omitempty"`  // only if the rules depend on it
+	By         []string        `json:"by,omitempty"`     // an approver must be all of these
+	Limits     []string        `json:"limits,omitempty"` // rules toward whose limits the call counts
+	AuditRules []string        `json:"audit_rules,omitempty"`
 }
 
 func newCheckResult(ruled *policy.Ruling) *checkResult {
@@ -225,8 +225,8 @@ func newCheckResult(ruled *policy.Ruling) *checkResult {
 			result.Limits = append(result.Limits, rule.Name)
 		}
 	}
-	for _, rule := range ruled.Trials {
-		result.Trials = append(result.Trials, rule.Name)
+	for _, rule := range ruled.AuditRules {
+		result.AuditRules = append(result.AuditRules, rule.Name)
 	}
 	return result
 }
@@ -264,7 +264,7 @@ func (r *checkResult) writeTo(w io.Writer) {
 	for _, rule := range r.Limits {
 		line("limit", "counts toward "+rule+"; the region tracks the remaining amount")
 	}
-	for _, rule := range r.Trials {
+	for _, rule := range r.AuditRules {
 		line("audit", rule+" would apply")
 	}
 }

@@ -38,7 +38,7 @@ type shownDecision struct {
 	Reason     string                `json:"reason,omitempty"` // why the rules refuse it
 	Ruling     *outcome.RuleDecision `json:"ruling,omitempty"`
 	PolicyHash string                `json:"policy_hash"`
-	HashOK     bool                  `json:"policy_hash_fits"`
+	HashOK     bool                  `json:"policy_hash_matches"`
 	Ihsan      fsm.Threshold         `json:"ihsan_score"`
 	SNR        fsm.Threshold         `json:"snr_score"`
 	Fate       *fate.Decision        `json:"fate,omitempty"`

@@ -86,7 +86,7 @@ spec:
             - --data-dir=/var/lib/bizra
             {{- if $prunes }}
             - --keep={{ .Values.keep }}
-            - --archive={{ if $archives }}/var/lib/archive/{{ .Values.backup.folder }}{{ else }}none{{ end }}
+            - --archive={{ if $archives }}/var/lib/archive/{{ .Values.backup.dir }}{{ else }}none{{ end }}
             {{- end }}
             {{- include "bizra.announce" . | nindent 12 }}
           env:

@@ -26,7 +26,7 @@ spec:
               args:
                 - ledger
                 - backup
-                - --out=/var/lib/bizra/{{ .Values.backup.folder }}
+                - --out=/var/lib/bizra/{{ .Values.backup.dir }}
                 - --federation=/etc/bizra/federation.json
                 # Only voters store attachments, and these names resolve even without a majority.
                 {{- range until (int .Values.voters) }}

@@ -1,5 +1,5 @@
 {{- if .Values.maintenance }}
-{{- /* A restored voter is named after its folder, and needs a name that no earlier one had. */}}
+{{- /* A restored voter is named after its directory, and needs a name that no earlier one had. */}}
 {{- $home := printf "/%s-r%d" .Values.region .Release.Revision }}
 # A pod for `kubectl exec` that mounts a voter's volume and the backup but does not run a node.
 apiVersion: apps/v1

@@ -41,7 +41,7 @@ type Record struct {
 	Region          string `json:"region"`
 	Role            string `json:"role"`
 	OperatorKeyFile string `json:"operator_key_file,omitempty"` // if the key is outside the context
-	InvitationHash  string `json:"origin"`                      // hash of the invitation
+	InvitationHash  string `json:"invitation_hash"`             // hash of the invitation
 }
 
 // Context is a login to one region.

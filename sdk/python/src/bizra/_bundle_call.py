@@ -102,7 +102,7 @@ def check_grant(grant: Object, used: Object) -> None:
     until = signed.get("until")
     need(forms.fits(until, forms.INT) and until > used["time"] - used.get("ahead", 0), "the approval had expired")
 
-    bound = {name: _data(used, name) for name in ("folders", "input", "resource", "tool")}
+    bound = {name: _data(used, name) for name in ("directories", "input", "resource", "tool")}
     unbound = "0" * 64
     binding = sha256(canonical(bound)).hexdigest() if _input_received(used) else unbound
     need(signed.get("binding", unbound) == binding, "the approval is for different arguments")

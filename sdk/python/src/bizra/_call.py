@@ -212,7 +212,7 @@ class Call:
         self.declaration = (declarations or {}).get(tool) or (self.function.declaration if self.function else Declaration())
         self.tool, self.arguments = tool, {**(self.function.defaults if self.function else {}), **arguments}
         # A model's own id is not used. It may repeat, and two calls would then share one approval.
-        self.agent, self.session, self.id, self.folder = guard.agent, current_session(), os.urandom(16).hex(), ""
+        self.agent, self.session, self.id, self.dir = guard.agent, current_session(), os.urandom(16).hex(), ""
         self.conversation = _conversation.get()
         self.context, self.step = _context.get(), _step.get()
         self.allowed: RunningCall | None = None
@@ -290,7 +290,7 @@ class Call:
 
     def _prepare(self) -> Child:
         """Does all that needs the file system."""
-        self.folder = self.folder or os.getcwd()
+        self.dir = self.dir or os.getcwd()
         return guard.child()
 
     async def _aprepare(self) -> Child:
@@ -318,7 +318,7 @@ class Call:
     def _request(self, flag: Flag | None) -> Message:
         request = {"op": "begin", "agent": self.agent, "session": self.session, "call": self.id, "tool": self.tool}
         declared = {name: value for name, value in vars(self.declaration).items() if value}
-        more = {"input": plain(self.arguments), "folder": self.folder}
+        more = {"input": plain(self.arguments), "dir": self.dir}
         # The gateway has seen the call as the model wrote it, perhaps without these.
         defaults = self.function.defaults if self.function else {}
         if unchanged := [name for name, value in defaults.items() if plain(value) == plain(self.arguments.get(name))]:

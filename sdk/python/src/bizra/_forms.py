@@ -216,7 +216,7 @@ _PROOF = {
     "ntu": OrNull({"belief entropy potential": _float}),
     "ruling": OrNull(_RULING),
     "targets?": {"measured_snr": _float, "noise signal": INT},
-    "trials?": Many(text(72), 64, 1),
+    "audit_rules?": Many(text(72), 64, 1),
     "beyond?": {"limit value": INT},
     "market?": {"lapsed revoked": Many(INT, 128), "license": OrNull(INT), "paid_micro tax_micro": INT},
     "unlicensed?": {"asked held reserved": INT, "owner": text(256), "resource": _RESOURCES},

@@ -71,7 +71,7 @@ class _Integration:
         function = next((by_name.get(name.removeprefix(prefix)) for prefix in self.own if name.startswith(prefix)), None)
         call = Call(name, arguments, function, self.declarations)
         # With the CLI's own name and ids, the call is recorded once if the hook of `bizra up` sees it too.
-        call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
+        call.agent, call.session, call.id, call.dir = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
         # A built-in tool has no conversation, because the CLI's own hook knows none, and must ask for the same approval.
         if name.startswith("mcp__"):
             call.conversation = call.session

@@ -124,14 +124,14 @@ def _detach(data: Object, names: Sequence[str], attachments: list[Object]) -> Ob
     for name in names:
         value = data.get(name)
         salt, value = value if isinstance(value, _Salted) else (secrets.token_bytes(32), value)
-        is_json = name in ("input", "folders") and value is not None
+        is_json = name in ("input", "directories") and value is not None
         if text := canonical(value).decode() if is_json else isinstance(value, str) and value:
             data[name] = text_digest(salt, text)
             attachments.append({"salt": salt.hex(), "text": text})
     return data
 
 
-def _working_folders() -> Object:
+def _working_directories() -> Object:
     """Returns the directories against which the leader resolves the paths of a call."""
     here, home = Path.cwd(), Path.home()
     project = here
@@ -148,12 +148,12 @@ def _transition(data: Object, attachments: list[Object]) -> Object:
     """Completes the data of a transition, and adds its attachments to `attachments`."""
     data = {name: value for name, value in data.items() if value is not None}
     is_call = data.get("to", "computing") == "computing"
-    if is_call and "input" in data and "folders" not in data:
-        data["folders"] = _working_folders()
+    if is_call and "input" in data and "directories" not in data:
+        data["directories"] = _working_directories()
 
     if "meta" in data:
         data["meta"] = _detach(data["meta"], ["description", "rationale"], attachments)
-    return _detach(data, ["input", "folders"], attachments)
+    return _detach(data, ["input", "directories"], attachments)
 
 
 def _described(data: Object, description: str) -> Object:
@@ -355,7 +355,7 @@ class _Operations(Nodes):
 
         `session` is the receipt of the step before, or the name of a new session, whose budget `tier` chooses.
         `previous` is the result of the call before. Without it, the record says that none was reported.
-        `data` has further fields of `session.transition`, such as `effects` or `folders`.
+        `data` has further fields of `session.transition`, such as `effects` or `directories`.
         """
         data = _described(data, description) | {"tool": tool, "input": input, "previous": previous, "tier": tier}
         if isinstance(session, str):

@@ -68,7 +68,7 @@ export function detach(data: Record<string, unknown>, names: string[], attachmen
   const detached = { ...data };
   for (const name of names) {
     const value = data[name];
-    const isJson = (name === "input" || name === "folders") && value !== undefined && value !== null;
+    const isJson = (name === "input" || name === "directories") && value !== undefined && value !== null;
     const text = isJson ? canonical(toJson(value)) : value;
     if (typeof text !== "string" || !text) continue;
 

@@ -76,7 +76,7 @@ export function checkGrant(grant: Entry, used: Entry) {
   const until = attempt(() => int()(data(grant, "until"), ""));
   need(until !== undefined && until > used.time - (used.ahead ?? 0n), "the approval had expired");
 
-  const bound = new Map(["folders", "input", "resource", "tool"].map((name) => [name, data(used, name) ?? null]));
+  const bound = new Map(["directories", "input", "resource", "tool"].map((name) => [name, data(used, name) ?? null]));
   const unbound = "0".repeat(64);
   const binding = inputReceived(used) ? sha(utf8(canonical(bound))) : unbound;
   const signed = data(grant, "binding");

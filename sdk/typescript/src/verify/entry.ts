@@ -73,7 +73,7 @@ const proofOutcome = object({
   budget: nullable(object({ ...wholes("calls limit"), tier: token("nano micro meso macro mega") })),
   fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(all(score, "accountability ethics fidelity transparency")) })),
   ntu: nullable(object(floats("belief entropy potential"))),
-  ruling: nullable(ruling), trials: optional(list(text(72), 64, 1)),
+  ruling: nullable(ruling), audit_rules: optional(list(text(72), 64, 1)),
   targets: optional(object({ measured_snr: float, ...wholes("noise signal") })),
   beyond: optional(object(wholes("limit value"))),
   market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), license: nullable(whole), ...wholes("paid_micro tax_micro") })),

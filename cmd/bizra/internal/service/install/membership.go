@@ -17,9 +17,9 @@ import (
 type Membership struct {
 	Region     string `json:"region"`
 	Federation string `json:"federation"`
-	Name       string `json:"name"`                    // of this machine; the ids of its agents begin with it
-	Problem    string `json:"problem,omitempty"`       // why the region does not respond
-	NoApproval string `json:"approvals_off,omitempty"` // see [Status.NoApproval]
+	Name       string `json:"name"`                         // of this machine; the ids of its agents begin with it
+	Problem    string `json:"problem,omitempty"`            // why the region does not respond
+	NoApproval string `json:"approvals_disabled,omitempty"` // see [Status.NoApproval]
 }
 
 // checkMembership offers the user's approver key to the team if that is due, and asks the region about this machine. It

@@ -29,7 +29,7 @@ const (
 // Status describes a user's service and hooks.
 type Status struct {
 	Home           string   `json:"home"`
-	PID            int      `json:"process"`     // id of the service's process; 0 if it does not run
+	PID            int      `json:"pid"`         // id of the service's process; 0 if it does not run
 	Stopped        bool     `json:"stopped"`     // by `bizra down`
 	HookBroken     string   `json:"hook_broken"` // program of the hook that is missing or not executable
 	DiskFull       bool     `json:"disk_full,omitempty"`
@@ -38,9 +38,9 @@ type Status struct {
 	HookOnly       bool     `json:"hook_only,omitempty"` // the service was never installed
 	Guarded        []string `json:"guarded"`
 	Unguarded      []string `json:"unguarded"`                 // CLIs without the hook
-	SettingsErrors []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
+	SettingsErrors []string `json:"settings_errors,omitempty"` // why settings cannot have the hook
 	// HooksDisabled lists the CLIs with a setting that can turn hooks off in the current directory.
-	HooksDisabled  []string          `json:"hooks_off,omitempty"`
+	HooksDisabled  []string          `json:"hooks_disabled,omitempty"`
 	Mode           string            `json:"mode"`
 	Protected      bool              `json:"protected"`          // settings need the approver's signature
 	Unsigned       []settings.Change `json:"unsigned,omitempty"` // changes without it, which have no effect
@@ -48,10 +48,10 @@ type Status struct {
 	Receiver       string            `json:"receiver,omitempty"` // URL to which calls are exported
 	Region         string            `json:"region"`
 	Federation     string            `json:"federation"`
-	Joined         bool              `json:"joined"`               // the region is a team's
-	Entries        int64             `json:"entries"`              // in the region's ledger
-	Problem        string            `json:"problem,omitempty"`    // why the region did not respond
-	EmbeddingsDown bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
+	Joined         bool              `json:"joined"`                        // the region is a team's
+	Entries        int64             `json:"entries"`                       // in the region's ledger
+	Problem        string            `json:"problem,omitempty"`             // why the region did not respond
+	EmbeddingsDown bool              `json:"keyword_search_only,omitempty"` // the region's embedding endpoint fails
 	Unsent         int               `json:"unsent"`
 	OldestUnsent   *outbox.Unsent    `json:"oldest_unsent,omitempty"`
 	// Refused counts the records that the region did not take in full.
@@ -64,12 +64,12 @@ type Status struct {
 	Denied           map[string]string `json:"denied,omitempty"`
 	PendingApprovals int               `json:"waiting"` // calls that wait for an approval
 	// NoApproval says why the user's approver key does not count in the team's region, and what to do.
-	NoApproval string      `json:"approvals_off,omitempty"`
+	NoApproval string      `json:"approvals_disabled,omitempty"`
 	Calls      []wire.Call `json:"calls"` // the latest
 
 	// Disk and Keeps describe the ledger of this machine. They are empty with a team.
 	Disk      *wire.DiskStatus `json:"disk,omitempty"`
-	Retention string           `json:"keeps,omitempty"` // empty if nothing is deleted
+	Retention string           `json:"retention,omitempty"` // empty if nothing is deleted
 
 	MCP []*agentcli.MCPClient `json:"mcp,omitempty"` // clients that have no hook
 }
@@ -163,7 +163,7 @@ func (s *Status) readLedgerSize(ctx context.Context, c *client.Client) {
 	default:
 		s.Federation = n.Federation
 		s.Entries = n.Ledger.Size
-		s.EmbeddingsDown = n.WordsOnly
+		s.EmbeddingsDown = n.KeywordSearchOnly
 	}
 
 	if err != nil || s.Joined {

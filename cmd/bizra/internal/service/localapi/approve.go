@@ -113,7 +113,7 @@ func (m machine) Complete(
 		if request := m.unlistedRequest(ctx, kept); request.State != "" {
 			addMax--
 			call := m.localCall(&request, kept)
-			call.NotYours = len(request.By) > 0
+			call.NeedsOtherKey = len(request.By) > 0
 			calls = append(calls, call)
 		}
 	}
