@@ -63,8 +63,8 @@ type Call struct {
 // interpretations count as unknown code. One that has begun is stopped only by the [work.Meter], which all calls with
 // this budget share.
 type Budget struct {
-	Left       int
-	PerReading int // fixed charge for each pass over a call, on top of the shell's work
+	Left    int
+	PerPass int // fixed charge for each pass over a call, on top of the shell's work
 
 	meter *work.Meter
 }
@@ -116,7 +116,7 @@ func (b *Budget) isSpent() bool { return b != nil && (b.Left <= 0 || b.meter.IsS
 // charge deducts the work of a shell that has followed a call.
 func (b *Budget) charge(s *shell.Shell) {
 	if b != nil {
-		b.Left -= b.PerReading + s.Work()
+		b.Left -= b.PerPass + s.Work()
 	}
 }
 

@@ -38,36 +38,36 @@ func analysisKeyOf(call *policy.Call) analysisKey {
 }
 
 // add caches the analysis of a call, unless its input is too large. If the cache is full, it evicts the oldest entry.
-func (e *analysisCache) add(call *policy.Call, ruled *policy.Ruling) {
+func (c *analysisCache) add(call *policy.Call, ruled *policy.Ruling) {
 	if len(call.Input.Canonical()) > cachedInputBytesMax {
 		return
 	}
 	added := cachedAnalysis{key: analysisKeyOf(call), traced: ruled.Traced, isRead: !ruled.MayChange(call)}
 
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	// The files that the guard has read may have changed since an earlier attempt.
-	e.entries = slices.DeleteFunc(e.entries, func(known cachedAnalysis) bool { return known.key == added.key })
-	if len(e.entries) == cachedAnalysesMax {
-		e.entries = slices.Delete(e.entries, 0, 1)
+	c.entries = slices.DeleteFunc(c.entries, func(known cachedAnalysis) bool { return known.key == added.key })
+	if len(c.entries) == cachedAnalysesMax {
+		c.entries = slices.Delete(c.entries, 0, 1)
 	}
-	e.entries = append(e.entries, added)
+	c.entries = append(c.entries, added)
 }
 
 // take removes and returns the analysis of a call, or the zero value if there is none.
-func (e *analysisCache) take(call *policy.Call) cachedAnalysis {
+func (c *analysisCache) take(call *policy.Call) cachedAnalysis {
 	key := analysisKeyOf(call)
 
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	at := slices.IndexFunc(e.entries, func(known cachedAnalysis) bool { return known.key == key })
+	at := slices.IndexFunc(c.entries, func(known cachedAnalysis) bool { return known.key == key })
 	if at < 0 {
 		return cachedAnalysis{}
 	}
 
-	found := e.entries[at]
-	e.entries = slices.Delete(e.entries, at, at+1)
+	found := c.entries[at]
+	c.entries = slices.Delete(c.entries, at, at+1)
 	return found
 }

@@ -30,8 +30,8 @@ type Decision struct {
 	Key string
 	// Ticket is set if the region has just allowed the call; see [Governor.Bundle].
 	Ticket *record.Ticket
-	// SkipQuestion is set with Allow if the user wants the agent to skip its own question; see [settings.PassAllow].
-	SkipQuestion bool
+	// SkipPrompt is set with Allow if the user wants the agent to skip its own question; see [settings.PassAllow].
+	SkipPrompt bool
 }
 
 // Message returns the text for the agent: the reason, followed by the advice.
@@ -50,11 +50,11 @@ func (d *Decision) addAdvice(sentences string) {
 // decisionOf returns the decision that follows from a response of the gate.
 func (p *pipeline) decisionOf(response approval.Response) Decision {
 	return Decision{
-		Verdict:      response.Verdict,
-		Reason:       response.Reason,
-		Advice:       response.Advice,
-		Approval:     response.Approval,
-		Retryable:    response.Retryable,
-		SkipQuestion: response.Verdict == effect.Allow && p.home.Config.OnPass == settings.PassAllow,
+		Verdict:    response.Verdict,
+		Reason:     response.Reason,
+		Advice:     response.Advice,
+		Approval:   response.Approval,
+		Retryable:  response.Retryable,
+		SkipPrompt: response.Verdict == effect.Allow && p.home.Config.OnPass == settings.PassAllow,
 	}
 }

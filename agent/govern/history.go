@@ -10,8 +10,8 @@ import (
 
 // Limits of [Governor.LoadHistory]. Together with [record.Timeout] for the decision, they fit into the time of a hook.
 const (
-	recallReadTimeout = 5 * time.Second
-	recallTimeout     = 7 * time.Second
+	historyReadTimeout = 5 * time.Second
+	historyTimeout     = 7 * time.Second
 )
 
 // PastText is a prompt or a result in the history of a conversation.
@@ -37,7 +37,7 @@ func (g *Governor) ExpectHistory(ctx context.Context, session record.Session) er
 func (g *Governor) LoadHistory(
 	ctx context.Context, call *policy.Call, read func(ctx context.Context, learn func(PastText)) (complete bool),
 ) {
-	ctx, cancel := context.WithTimeout(ctx, recallTimeout)
+	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()
 
 	// The failure is logged, and has left a gap.
@@ -47,7 +47,7 @@ func (g *Governor) LoadHistory(
 			return err
 		}
 
-		reading, cancel := context.WithTimeout(ctx, recallReadTimeout)
+		reading, cancel := context.WithTimeout(ctx, historyReadTimeout)
 		defer cancel()
 
 		complete := read(reading, func(text PastText) {

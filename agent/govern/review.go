@@ -60,9 +60,9 @@ func (r *Review) ClearSecrets(
 	return cleared
 }
 
-// Attempt builds the attempt for the ruling that the caller has chosen. describe adds what the log should say about the
+// NewAttempt builds the attempt for the ruling that the caller has chosen. describe adds what the log should say about the
 // operation. Call it before any of the methods below.
-func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *record.Attempt {
+func (r *Review) NewAttempt(ruled *policy.Ruling, describe func(*store.LogLine)) *record.Attempt {
 	line := record.NewLine(r.call, ruled, r.began)
 	describe(line)
 
@@ -76,8 +76,8 @@ func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *r
 // instead of the methods below.
 func (r *Review) Inquiry() *approval.Inquiry { return r.inquiry }
 
-// Admit returns an error if the region takes no records of the agent. It has then recorded the denial.
-func (r *Review) Admit(ctx context.Context) error {
+// CheckAdmitted returns an error if the region takes no records of the agent. It has then recorded the denial.
+func (r *Review) CheckAdmitted(ctx context.Context) error {
 	admitErr := r.pipeline.home.Outbox().CheckAdmitted(ctx, r.att.Pending.Agent)
 	if admitErr != nil {
 		r.pipeline.recorder.StoreNotAdmitted(ctx, r.att, admitErr)

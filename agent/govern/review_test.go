@@ -86,7 +86,7 @@ func TestReview_FailDeniesAndLogsFault(t *testing.T) {
 	h := governtest.NewOfflineHome(t)
 	review, err := h.Review(t.Context(), governtest.ListCall(t))
 	check.NoError(t, err)
-	review.Attempt(review.Evaluate(), func(*store.LogLine) {})
+	review.NewAttempt(review.Evaluate(), func(*store.LogLine) {})
 
 	got := review.Fail(t.Context(), io.ErrClosedPipe)
 	lines := governtest.LogLines(t, h)
@@ -103,8 +103,8 @@ func TestReview_AdmitRecordsDenialOfAgentThatIsNotAdmitted(t *testing.T) {
 	admit := func() error {
 		review, err := h.Review(t.Context(), governtest.ListCall(t))
 		check.NoError(t, err)
-		review.Attempt(review.Evaluate(), func(*store.LogLine) {})
-		return review.Admit(t.Context())
+		review.NewAttempt(review.Evaluate(), func(*store.LogLine) {})
+		return review.CheckAdmitted(t.Context())
 	}
 	check.NoError(t, admit())
 

@@ -207,7 +207,7 @@ func resultOf(e *agentcli.Event, a *agentcli.Response) govern.Result {
 
 func responseOf(d govern.Decision) *agentcli.Response {
 	a := &agentcli.Response{Verdict: d.Verdict, Reason: d.Message(), Warning: d.Warning}
-	if d.SkipQuestion {
+	if d.SkipPrompt {
 		a.Reason = "No rule blocks this call."
 	} else if d.Verdict == effect.Allow {
 		a.Verdict = "" // the CLI's own permissions decide

@@ -62,9 +62,9 @@ type unusedSession struct{ agent, id string }
 
 // NewLine returns the log line that records a call's ruling, without its input. The result gets a second line.
 func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLine {
-	var trials []string
+	var auditRules []string
 	for _, rule := range ruled.AuditRules {
-		trials = append(trials, rule.Name)
+		auditRules = append(auditRules, rule.Name)
 	}
 
 	return &store.LogLine{
@@ -89,7 +89,7 @@ func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLi
 		Decision:     ruled.Verdict,
 		Rule:         ruled.Rule,
 		Message:      ruled.Explanation(),
-		AuditRules:   trials,
+		AuditRules:   auditRules,
 		Part:         ruled.Part,
 	}
 }

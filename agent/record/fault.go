@@ -61,18 +61,18 @@ type denialQueue struct {
 }
 
 // add queues attempts, and drops those beyond [lateDenialsMax].
-func (u *denialQueue) add(attempts ...*Attempt) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	room := lateDenialsMax - len(u.attempts)
-	u.attempts = append(u.attempts, attempts[:min(len(attempts), room)]...)
+func (q *denialQueue) add(attempts ...*Attempt) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	room := lateDenialsMax - len(q.attempts)
+	q.attempts = append(q.attempts, attempts[:min(len(attempts), room)]...)
 }
 
-func (u *denialQueue) takeAll() []*Attempt {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	taken := u.attempts
-	u.attempts = nil
+func (q *denialQueue) takeAll() []*Attempt {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	taken := q.attempts
+	q.attempts = nil
 	return taken
 }
 

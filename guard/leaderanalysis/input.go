@@ -127,7 +127,7 @@ func parse(text string) (pci.Value, error) {
 func (c *call) readInput() {
 	text, _ := c.jsonOf(c.input)
 	args, err := parse(text)
-	c.budget = guard.Budget{Left: workBytesMax, PerReading: len(text)}
+	c.budget = guard.Budget{Left: workBytesMax, PerPass: len(text)}
 
 	// A lenient reading may still show something worse than unknown code.
 	if err != nil {

@@ -79,7 +79,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 	}
 
 	ticket := newTicket(review, ruled, request)
-	if refused := review.Admit(ctx); refused != nil {
+	if refused := review.CheckAdmitted(ctx); refused != nil {
 		return nil, denyUnrecorded(refused)
 	}
 
@@ -119,7 +119,7 @@ func newTicket(review *govern.Review, ruled *policy.Ruling, request *Request) *T
 		Backend: request.Backend,
 		Tier:    request.Tier,
 	}
-	att := review.Attempt(ruled, func(line *store.LogLine) {
+	att := review.NewAttempt(ruled, func(line *store.LogLine) {
 		line.Model = model
 		line.Why = format.Truncate(request.Why, redact.CommandMax)
 		line.Observed = active.Config.Mode == settings.Observe && ruled.Verdict != effect.Allow

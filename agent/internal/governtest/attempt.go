@@ -33,7 +33,7 @@ func NewInquiry(t testing.TB, h *Home, call *policy.Call) (*record.Attempt, *app
 
 	review, err := h.Review(t.Context(), call)
 	noError(t, err)
-	att := review.Attempt(ruled, func(line *store.LogLine) { *line = *record.NewToolLine(call, ruled, time.Now()) })
+	att := review.NewAttempt(ruled, func(line *store.LogLine) { *line = *record.NewToolLine(call, ruled, time.Now()) })
 	att.DigestInput()
 	return att, review.Inquiry()
 }
