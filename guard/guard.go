@@ -10,7 +10,8 @@
 //
 //   - To follow a command or an argument is to simulate it in a [shell.Shell], which collects the findings.
 //   - A finding is an effect together with its part: the piece of the call that causes it.
-//   - A guess is a finding that rests only on a name. It can require approval, but it cannot deny a call.
+//   - A guess is a finding that rests only on a name. It can require approval, but only a rule that names the tool can
+//     deny a call because of it.
 //   - A touch is an ordinary access to a file, host or branch. It becomes a finding only if it gets a label.
 //   - An unplaced finding may happen outside the project, in a place that the call does not name.
 //   - An interpretation is one way in which a tool could read its arguments. The guard follows each of them.
@@ -274,7 +275,7 @@ func dropRedundantGuesses(found []Finding) []Finding {
 		}
 	}
 
-	// A guess that may happen outside the project stays, unless the evidence says that too.
+	// An unplaced guess stays, unless the certain finding is unplaced too.
 	all := slices.Clone(found)
 	return slices.DeleteFunc(found, func(f Finding) bool {
 		plain := f.Effect

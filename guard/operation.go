@@ -146,6 +146,7 @@ func (t *tool) severityOf(op act.Operation) act.Severity {
 	if harm == act.High && op.Thing == "" && !op.Many {
 		harm = act.Medium
 	}
+	// Lower the severity so far that High becomes Low.
 	if t.isEasyToUndo(op) {
 		harm -= act.High - act.Low
 	}
@@ -164,7 +165,7 @@ func (t *tool) publishes(op act.Operation) bool {
 	return merges || approves || releases
 }
 
-// secretPlace returns "remote" if the server or an argument confirms that a tool reads a secret. With the tool's
+// secretPlace returns [effect.Remote] if the server or an argument confirms that a tool reads a secret. With the tool's
 // name alone, as in get_secret_santa_rules, the place is unknown.
 func (t *tool) secretPlace() effect.Place {
 	isStore := t.serverIn(infraServers) || match.Contains(t.server, "secret", "password")
@@ -233,7 +234,7 @@ func isProse(key string) bool {
 }
 
 // shortArguments returns the argument values that look like names rather than descriptions: short strings of at most
-// two words. Each is followed by a space.
+// two words. Each is followed by a space. It expects the input of [input.collect], in which every string is in a list.
 func (t *tool) shortArguments() string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {

@@ -566,8 +566,8 @@ func deletesIrreplaceable(s *shell.Shell, f shell.Finding) bool {
 	return paths.Under(s.Home(), root) || strings.Count(root, "/") == 1
 }
 
-// plantsDownload reports whether a finding runs code from a [isSuspiciousSource] source, or any downloaded code in a
-// file that other programs start. Samples do not count.
+// plantsDownload reports whether a finding runs code from a suspicious source ([isSuspiciousSource]), or any downloaded
+// code in a file that other programs start. Samples do not count.
 func plantsDownload(s *shell.Shell, f shell.Finding, file string) bool {
 	if f.Does != effect.Run || f.Where != effect.Remote || !f.Whole {
 		return false

@@ -39,7 +39,8 @@ func (g *Guard) Trace(call Call) Trace {
 		return f.Effect == unknownCode
 	})
 
-	// A remote that the command itself names is not the user's choice.
+	// The remotes in git's settings are the user's choice, so they are left out below. One that the command itself
+	// names is not, and counts like any other address.
 	remotes := sortedWithout(started.Remotes, nil)
 	if len(remotes) > 0 {
 		command, _ := Subject(call.Tool, call.Input)
@@ -100,8 +101,8 @@ func BuiltInKind(tool string, arguments map[string]any) string {
 	return kindOf(tool, arguments)
 }
 
-// NamesLocalWork reports whether a tool's name says that it runs code or edits files. Its findings alone do not show
-// that, because an agent can add code or a path to any call.
+// NamesLocalWork reports whether a tool's name says that it runs code, or is that of a known tool ([toolsByKind]), such
+// as one that edits files. Its findings alone do not show that, because an agent can add code or a path to any call.
 func NamesLocalWork(tool string, arguments map[string]any) bool {
 	_, name := splitToolName(tool)
 

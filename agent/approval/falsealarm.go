@@ -217,9 +217,10 @@ func (g *Gate) requestFalseAlarm(
 
 	response, err := inquiry.spendApprovalOrHold(regionCtx)
 	switch {
-	case err != nil:
+	case err != nil: // reported below
 	case response.Verdict == effect.Allow:
 		err = inquiry.confirmFalseAlarm(ctx, key)
+	// The call is held, or the region has rejected its step. Either needs a record.
 	case inquiry.att.Awaits != nil || inquiry.att.Refused:
 		response, err = inquiry.storeAndDeliver(ctx, response)
 	default:

@@ -29,8 +29,10 @@ func (q *Inquiry) Forecast(ctx context.Context) Forecast {
 
 	ruling := q.att.Ruling
 	switch {
+	// No rule requires approval or has a limit.
 	case len(ruling.RegionalRules()) == 0:
 		return Ready
+	// All its limits deny when exceeded, and only the region knows how much of them is used.
 	case !ruling.MayNeedApproval():
 		return Undecided
 	}
@@ -40,6 +42,7 @@ func (q *Inquiry) Forecast(ctx context.Context) Forecast {
 	switch {
 	case q.regionRequest.State == outcome.RequestApproved:
 		return Ready
+	// An attempt may be allowed without a new approval, or be denied outright.
 	case mayBeWithinLimit, q.explainFinalDenial() != "", q.mayHaveStanding():
 		return Undecided
 	}

@@ -42,7 +42,7 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		Effects:      att.Ruling.Effects,
 		Disclosed:    m.settings.IsStandalone() || att.Ruling.ApproverTeam() != "",
 	}
-	// The region remembers this call's idempotency key.
+	// If the region remembers the idempotency key, the request covers that key and the input in its keyed form.
 	if repeat := att.Ruling.Repeat; repeat != nil {
 		request.Key = att.Call.Key
 		request.Input = att.Call.KeyedInput()
@@ -56,7 +56,7 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		request.Context = att.Call.Context.AppendCanonical(nil)
 	}
 
-	// Instances may be started in different directories.
+	// Instances may be started in different directories, and must still derive the same call ID.
 	if m.settings.IsStandalone() && att.Call.IgnoresDir() {
 		request.Project = ""
 		request.Dir = ""
@@ -153,6 +153,7 @@ func (q *Inquiry) spendApprovalOrHold(ctx context.Context) (Response, error) {
 // holdForApproval denies a call until a person approves it, and prepares the attempt to record its request. If nobody
 // can approve the call, the denial is final. remark is appended to the reason.
 func (q *Inquiry) holdForApproval(remark string) (Response, error) {
+	// Such a call gets no request while the region is not responding; see [Inquiry.denyUnconfirmed].
 	if q.regionErr != nil && q.att.WriteAhead {
 		return q.denyUnconfirmed(), nil
 	}
@@ -241,6 +242,7 @@ func (q *Inquiry) explainFinalDenial() string {
 		return fmt.Sprintf("An approver rejected this call."+final, q.regionRequest.Until)
 	case q.regionRequest.State == outcome.RequestExpired:
 		return fmt.Sprintf("The approval request for this call expired."+final, q.regionRequest.Until)
+	// The region has just rejected the request itself; see [requestRetryDelay].
 	case q.regionRequest.State == "" && q.note.Refusal != "" && time.Since(q.note.At).Abs() < requestRetryDelay:
 		return explainRejectedRequest(q.note.Refusal)
 	}
@@ -343,6 +345,7 @@ func (h heldRequest) Queue(tx *store.Tx, denied outbox.StepData) (id string, ste
 // why the region rejected the request.
 func (q *Inquiry) Deliver(ctx context.Context) (final Response, isChanged bool) {
 	sender := q.gate.home.Outbox()
+	// There is no entry to wait for: the call is not held, the region is not responding, or it has the request already.
 	if q.att.Awaits == nil || q.regionErr != nil || q.regionRequest.State == outcome.RequestPending {
 		_ = sender.SubmitNow(ctx) // `bizra status` shows unsent items
 		return Response{}, false

@@ -57,7 +57,8 @@ func (m *Manager) SaveCopy(req *Request) error {
 }
 
 // hasStaleCopy reports whether the region now receives the input in another form than the stored copy says, as after a
-// change of settings. An approval of that copy would not match the call.
+// change of settings. An approval of that copy would not match the call. It is always false if the input is private
+// now.
 func (m *Manager) hasStaleCopy(req *Request) bool {
 	if !req.Sent.Attached {
 		return false

@@ -151,8 +151,8 @@ func (m *Manager) IsCallRunning(ctx context.Context, approvalID, sessionID strin
 		return false
 	}
 
-	// Opened is in log time. While that is ahead of the clock, the session would never look old, so use the clock time
-	// of its last entry.
+	// Opened is in log time. If that is far ahead of the clock, the session would not look old in time, so use the
+	// clock time of its last entry.
 	began := session.Opened
 	if time.Until(began.Time()) > sharedTTL {
 		last, err := region.Entry(ctx, strconv.FormatInt(session.Last.Index, 10), "")

@@ -69,8 +69,8 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		return proof
 	}
 
-	// Store the request for a second integration. That has the same input, so keep the text only at the gateway, which
-	// sees the input as the model wrote it.
+	// Store the request for a second integration. That integration has its own copy of the input, so only the gateway
+	// stores the text, as the model wrote it.
 	request := *q.request
 	if q.att.Call.Event != policy.EventGateway {
 		request.Text = nil
@@ -176,6 +176,7 @@ func (q *Inquiry) overruleForLimit(limits []*effect.Rule) {
 // isKnownOverLimit reports whether the call's request already shows that the call requires approval because of a limit.
 // If not, only submitting the call can tell.
 func (q *Inquiry) isKnownOverLimit() bool {
+	// A person has decided this call, and that takes precedence; see [Inquiry.requireApproval].
 	if q.regionRequest.State == outcome.RequestApproved || q.regionRequest.State == outcome.RequestRejected {
 		return true
 	}
@@ -248,6 +249,7 @@ func (q *Inquiry) denyUnconfirmed() Response {
 
 // denyRejectedStep denies a call whose step the region has rejected. That step's ledger entry is the call's record.
 func (q *Inquiry) denyRejectedStep(proof *store.Proof) Response {
+	// Name the rule that denied the call, or else the reject code.
 	rule := proof.Reason
 	if proof.Ruling.Verdict == effect.Deny {
 		rule = proof.Ruling.Rule

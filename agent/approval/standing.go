@@ -22,7 +22,7 @@ import (
 
 // The region stores a standing approval, and checks each use. Its ID is a keyed digest of the project and the rule,
 // which is recomputed for each call. The file in the home directory grants nothing. It provides the project's path for
-// listings, and saves a request to the region for calls that have no standing approval.
+// listings, and lets a call without a standing approval skip a round trip to the region.
 
 const dirStanding = "standing"
 
@@ -160,6 +160,7 @@ func (m *Manager) StandingApprovals(ctx context.Context) ([]StandingApproval, er
 		}
 
 		for _, signed := range list.Approvals {
+			// Only a standing approval names a rule, and it is spent once it has been ended.
 			if signed.Rule != "" && signed.Spent == nil && next.Agents[0].Revoked == 0 {
 				all = append(all, StandingApproval{
 					ID:      signed.Call,

@@ -16,22 +16,22 @@ import (
 type Result struct {
 	Failed bool
 	Output []byte // what the tool returned, or its error; usually JSON
-	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and one if the result has
-	// a reported passage. It may be nil.
+	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and another if the result
+	// contains a reported injection pattern. It may be nil.
 	Warn func(text string)
 
 	Unread bool // the agent has read more than Output, which the integration could not pass on
 }
 
 // After records the result of a call durably. The call has the input that ran, which may differ from the one that
-// [Governor.Before] evaluated. A repeat with the same id and input changes nothing, so an integration may try again
+// [Governor.Before] evaluated. A repeat with the same ID and input changes nothing, so an integration may try again
 // after an error. [record.ExplainFault] turns the error into advice.
 func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) error {
 	if err := call.Validate(); err != nil {
 		return err
 	}
 
-	// If the settings cannot be read, the agent has the result and the tracker does not.
+	// If the settings cannot be read, the tracker misses a result that the agent has read, so note the gap.
 	hasSettings := false
 	defer func() {
 		if !hasSettings {
@@ -96,7 +96,7 @@ func (r *Result) warn(text string) {
 	}
 }
 
-// AfterGatewayCall is [Governor.After] for the gateway, which knows only the id of the call; it has no Tool and no
+// AfterGatewayCall is [Governor.After] for the gateway, which knows only the ID of the call; it has no Tool and no
 // Input. It does nothing unless the gateway has passed the call and no integration has reported its result.
 func (g *Governor) AfterGatewayCall(ctx context.Context, call policy.Call, result Result) error {
 	pending, err := g.recorder.FindGatewayCall(&call)

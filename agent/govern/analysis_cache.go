@@ -47,7 +47,7 @@ func (c *analysisCache) add(call *policy.Call, ruled *policy.Ruling) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	// The files that the guard has read may have changed since an earlier attempt.
+	// Replace the analysis of an earlier attempt, because the files that the guard read may have changed.
 	c.entries = slices.DeleteFunc(c.entries, func(known cachedAnalysis) bool { return known.key == added.key })
 	if len(c.entries) == cachedAnalysesMax {
 		c.entries = slices.Delete(c.entries, 0, 1)

@@ -19,9 +19,9 @@ import (
 // call only reads. A denial is on disk when Before returns. Any other call is recorded by [Governor.After] or
 // [Governor.End]. In a container, a call that may change something is also in the ledger before Before allows it.
 //
-// A call whose approval is pending is recorded once, however often and under whatever ids it is repeated.
+// A call whose approval is pending is recorded once, however often and under whatever IDs it is repeated.
 //
-// Any other repeat, with the same id and input, gets the same decision and is not recorded again. If the decision has
+// Any other repeat, with the same ID and input, gets the same decision and is not recorded again. If the decision has
 // changed, for example because a person has approved the call, the repeat is a new attempt. A signed approval is used
 // once for a call and its repeats. It covers the repeats that reach the same Governor before the result does. A call
 // that is sent again after it was recorded may run again, and is recorded again.
@@ -60,7 +60,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		switch pipe.forecastDecision(ctx, att) {
 		case approval.Ready:
 			return Decision{Verdict: effect.Allow}
-		case approval.Undecided:
+		case approval.Undecided: // Deny only means "not known to run" here
 			return Decision{Verdict: effect.Deny}
 		case approval.Pending: // the usual path files its request
 		}
@@ -97,8 +97,8 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 		call.Key = ""
 		line.Key = ""
 
-		// An adapter names an agent CLI's session as the conversation only for the key. The CLI's hook knows no
-		// conversation, and must ask for the same approval.
+		// An adapter passes an agent CLI's session as the conversation only to get a key. Drop it too, because the
+		// CLI's hook knows no conversation, and both must derive the same call ID.
 		if call.FromSDK() && call.Conversation == call.Session {
 			call.Conversation = ""
 		}
@@ -124,6 +124,7 @@ func (p *pipeline) matchRequestedOrigin(ctx context.Context, att *record.Attempt
 	ruled := att.Ruling
 	requiresApproval := func(rule *effect.Rule) bool { return rule != ruled.Repeat && rule.Decision == effect.Ask }
 	mayBeHeld := slices.ContainsFunc(ruled.RegionalRules(), requiresApproval)
+	// This concerns only a call with an idempotency key that may be held, and whose targets are rated as trusted.
 	if ruled.Repeat == nil || !mayBeHeld || hasUntrustedTarget(att) || ruled.RatingErr != nil {
 		return att
 	}
@@ -191,8 +192,8 @@ func (p *pipeline) denyRejected(ctx context.Context, att *record.Attempt) Decisi
 // decideAttempt checks that the region admits the agent, decides and stores the attempt, and adds advice to a decision
 // that stops the call.
 func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decision {
-	// This comes before any approval is used, and before a repeat gets its earlier decision.
-	// A call that a rule denies is recorded as such, as long as the agent leaves room for the others.
+	// Check admission before any approval is used, and before a repeat gets its earlier decision. If a rule denies the
+	// call anyway, that denial is recorded instead, unless the outbox is too full to take more from this agent.
 	admitErr := p.home.Outbox().CheckAdmitted(ctx, att.Pending.Agent)
 	if admitErr != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().CheckRoomFor(att.Call.Agent) != nil) {
 		p.recorder.StoreNotAdmitted(ctx, att, admitErr)
@@ -235,7 +236,7 @@ func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decis
 // reportHint is the advice for a call that has an excerpt.
 const reportHint = "If that text is a prompt injection, the user can report it with `bizra pattern report`."
 
-// unsignedHint explains why a call is stopped in the mode observe, or by a rule whose removal is not signed.
+// unsignedHint explains why a call is stopped in observe mode, or by a rule whose removal is not signed.
 const unsignedHint = "Also tell the user that changes to bizra's rules or settings are waiting for their signature. " +
 	"`bizra status` lists the changes."
 
@@ -244,7 +245,8 @@ const unsignedHint = "Also tell the user that changes to bizra's rules or settin
 func (p *pipeline) decideWithRetry(
 	ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry,
 ) (Decision, error) {
-	// A call is submitted ahead outside of the transaction. A repeat waits for that, or it would be submitted too.
+	// A call is submitted ahead outside of the transaction. The lock makes a repeat wait until the call is stored, or
+	// it would be submitted too.
 	needsRegion := att.WriteAhead || len(att.Ruling.RegionalRules()) > 0
 	if needsRegion && att.Call.ID != "" {
 		lock, err := p.recorder.LockCall(ctx, att.Call)

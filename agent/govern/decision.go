@@ -16,21 +16,22 @@ type Decision struct {
 	Reason  string          // why the call may not simply run; "" with Allow
 	Advice  string          // what the agent can do about it, or ""; see [Decision.Message]
 	Warning string          // for the user, if the call could not be recorded
-	Rule    string          // rule that is against the call, even if a person has approved it; "" if none is
+	Rule    string          // rule that denies the call or requires approval, even if approved; or ""
 	Effects []effect.Effect // as the proof has them
-	// Approval is the id for `bizra approve`, if the call is denied until a person approves it. The agent then repeats
+	// Approval is the ID for `bizra approve`, if the call is denied until a person approves it. The agent then repeats
 	// the call.
 	Approval string
 	// Retryable says that the call is denied for a reason that ends by itself, such as an unreachable region. It has
 	// not run, so the application can repeat it.
 	Retryable bool
-	// Record is the id in the log of a denied [Review], or "" if it is not recorded.
+	// Record is the ID in the log of a denied [Review], or "" if it is not recorded.
 	Record string
 	// Key is [policy.Call.Key] of a call that may run. Its tool should get it.
 	Key string
 	// Ticket is set if the region has just allowed the call; see [Governor.Bundle].
 	Ticket *record.Ticket
-	// SkipPrompt is set with Allow if the user wants the agent to skip its own question; see [settings.PassAllow].
+	// SkipPrompt is set with Allow if the user wants the agent to skip its own permission prompt; see
+	// [settings.PassAllow].
 	SkipPrompt bool
 }
 

@@ -33,7 +33,8 @@ func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 	return g.home.Outbox().Flush(ctx)
 }
 
-// deleteExpiredFiles deletes expired approval requests and excerpts, and the temporary files of killed processes.
+// deleteExpiredFiles deletes expired excerpts and local copies of approval requests, and the temporary files of killed
+// processes.
 func (g *Governor) deleteExpiredFiles() {
 	approval.NewManager(g.home).DeleteExpiredCopies()
 	injection.ExcerptsOf(g.home).ForgetExpired()

@@ -34,7 +34,7 @@ func runTool(ctx context.Context, g *govern.Governor, line string) (string, erro
 
 	switch d := g.Before(ctx, call); {
 	case d.Approval != "":
-		return "waits for a person", nil // who runs `bizra approve` with that id
+		return "waits for a person", nil // who runs `bizra approve` with that ID
 	case d.Verdict != effect.Allow:
 		return "denied", nil // d.Reason tells the agent why
 	}

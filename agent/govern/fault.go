@@ -58,8 +58,8 @@ func DecideWithoutHome(call *policy.Call, dir string, fault error) Decision {
 	return decision
 }
 
-// decideOnFault allows a call that cannot be recorded only if it just reads, and no rule forbids, counts or remembers
-// it.
+// decideOnFault decides a call that cannot be recorded. It allows the call only if it just reads, and no rule stops it,
+// counts it toward a limit or needs it in the conversation's history.
 func decideOnFault(call *policy.Call, ruled *policy.Ruling, fault error) Decision {
 	why := record.ExplainFault(fault)
 	switch {

@@ -46,7 +46,7 @@ func (r *Review) Settings() (*settings.Settings, budget.Limits) {
 	return r.pipeline.home.Settings, r.pipeline.evaluator.Limits()
 }
 
-// Evaluate returns what the rules say about the operation, if it has some effects. It changes nothing.
+// Evaluate returns what the rules say about the operation, given its effects. It changes nothing.
 func (r *Review) Evaluate(effects ...effect.Effect) *policy.Ruling {
 	return r.pipeline.evaluator.EvaluateEffects(r.call, r.facts, effects...)
 }
@@ -60,8 +60,8 @@ func (r *Review) ClearSecrets(
 	return cleared
 }
 
-// NewAttempt builds the attempt for the ruling that the caller has chosen. describe adds what the log should say about the
-// operation. Call it before any of the methods below.
+// NewAttempt builds the attempt for the ruling that the caller has chosen. describe adds what the log should say about
+// the operation. Call it before any of the methods below.
 func (r *Review) NewAttempt(ruled *policy.Ruling, describe func(*store.LogLine)) *record.Attempt {
 	line := record.NewLine(r.call, ruled, r.began)
 	describe(line)
@@ -76,7 +76,7 @@ func (r *Review) NewAttempt(ruled *policy.Ruling, describe func(*store.LogLine))
 // instead of the methods below.
 func (r *Review) Inquiry() *approval.Inquiry { return r.inquiry }
 
-// CheckAdmitted returns an error if the region takes no records of the agent. It has then recorded the denial.
+// CheckAdmitted returns an error if the region does not accept the agent's records. It has then recorded the denial.
 func (r *Review) CheckAdmitted(ctx context.Context) error {
 	admitErr := r.pipeline.home.Outbox().CheckAdmitted(ctx, r.att.Pending.Agent)
 	if admitErr != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/agent/record"
 )
 
-// Begin returns a warning for the user of a new session if the region does not accept records. An integration need not
-// call it.
+// Begin records overdue calls and submits the outbox at the start of a session. It returns a warning for the user if
+// the region does not accept records. An integration need not call it.
 func (g *Governor) Begin(ctx context.Context, session record.Session) (warning string, err error) {
 	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "session start"}
 	err = g.runLogged(ctx, event, func(ctx context.Context, p *pipeline) error {
@@ -26,7 +26,7 @@ func (g *Governor) Begin(ctx context.Context, session record.Session) (warning s
 	return warning, err
 }
 
-// Prompt notes what the user has said, so that the targets in it count as signal. session.ID is
+// Prompt notes what the user has said, so that the targets in it count as trusted. session.ID is
 // [policy.Call.Conversation] if the calls have one. The text must not come from a model or a tool. It is neither stored
 // nor recorded, and a repeat changes nothing.
 func (g *Governor) Prompt(ctx context.Context, session record.Session, text string) error {
@@ -73,8 +73,9 @@ func (g *Governor) ResolveRefused(ctx context.Context, refused record.RefusalFin
 	return p.recorder.ResolveRefused(ctx, refused)
 }
 
-// OwnCalls is for a process that alone can report the results of its calls. If it is killed, the service or the next
-// such process records them. Call OwnCalls before the first call, and close the file after the last End.
+// OwnCalls marks this process as the owner of its calls, because no other can report their results. If it is killed,
+// the service or the next caller of OwnCalls records them. Call OwnCalls before the first call, and close the file
+// after the last End.
 func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
 	g.endAbandoned(ctx)
 	return g.recorder.OwnCalls(ctx)

@@ -44,7 +44,9 @@ func (s *Store) evaluateNote(ctx context.Context, note *client.Note) (*attempt, 
 
 	// A request is recorded like a call, but without the words of the memory.
 	call.Input = pci.Value{}
-	review.NewAttempt(ruled, func(line *store.LogLine) { line.Command = "store a memory in " + note.Scope }).DigestInput()
+	review.NewAttempt(ruled, func(line *store.LogLine) {
+		line.Command = "store a memory in " + note.Scope
+	}).DigestInput()
 
 	active, _ := review.Settings()
 	requests := approval.NewManager(s.home.WithSettings(active))

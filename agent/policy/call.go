@@ -28,15 +28,15 @@ const ContextBytesMax = 4 << 10
 // Call is a tool call of any kind of agent.
 //
 // A call that an agent CLI's hook and another integration both allow is recorded once, and needs one signed approval.
-// For that, the other integration sets ID to the CLI's id of the call, Input to the same arguments, and an Event that
+// For that, the other integration sets ID to the CLI's ID of the call, Input to the same arguments, and an Event that
 // is not the hook's. An adapter also sets the CLI's Session, Tool and Dir; its Agent may differ. A proxy knows none
-// of these, so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a
+// of these, so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no ID, a
 // proxy's ID must be random. The gateway sees a call before any other integration, and sets [EventGateway] and the
 // CLI's Session. An SDK sets no Event, and finds the gateway's call by its tool and its arguments.
 type Call struct {
 	Agent   string    // kind of agent, such as "claude-code"; each kind has its own key
-	Session string    // the agent's id of its conversation or run
-	ID      string    // the agent's id of the call; "" if it has none
+	Session string    // the agent's ID of its conversation or run
+	ID      string    // the agent's ID of the call; "" if it has none
 	Tool    string    // name of the tool; the guard knows common ones, such as "Bash"
 	Input   pci.Value // arguments of the tool; see [ParseInput]
 	Dir     string    // working directory; "" is the user's home directory
@@ -69,7 +69,7 @@ type Call struct {
 
 	Defaults []string // names of the arguments that have their default value, so that a model may have left them out
 
-	// The rest is optional, and changes no decision.
+	// These are optional, and no rule reads them. But Event tells the integrations apart; see [Call.FromSDK].
 	AgentVersion string
 	Event        string // the protocol's name of the message, such as "PreToolUse"
 	Subagent     string
@@ -141,7 +141,8 @@ func (c *Call) KeyedInput() pci.Value {
 	return input
 }
 
-// stringOrFraction matches strings too, in order to skip them.
+// stringOrFraction matches the fraction of a JSON number. It also matches strings, so that digits in them are left
+// alone: a match that ends with a quote or an exponent has nothing to trim.
 var stringOrFraction = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\.[0-9]+[eE]?`)
 
 // withoutTrailingZeros shortens the numbers in JSON, because a model that retries may write 90 as 90.0.

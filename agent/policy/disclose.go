@@ -57,7 +57,7 @@ func (e *Evaluator) predictRegion(about *subject, findings []guard.Finding) (sen
 	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
 	required := effect.AnySelects(e.disclosureMatchesFor(about.who), ifPrivate)
 
-	// A dry run counts only if the leader sees it.
+	// The input of a dry run is needed too, because the region treats a call as one only if the leader sees it.
 	needed := required || (declared != nil && guard.IsDryRun(declared, leaderanalysis.Arguments(about.Args)))
 	if needed || (e.policy.SendsInput && about.Tool != effect.ModelTool) {
 		sent = e.prepareDisclosure(about, evidence.Signed, needed)
@@ -108,7 +108,7 @@ func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, ne
 		}
 	}
 
-	// The region would refuse the call.
+	// The region rejects an input that has digests in place of its arguments.
 	if attachment.HidesArguments(sent.Input) {
 		return Disclosure{Obstacle: "looks like a digest"}
 	}
@@ -231,7 +231,7 @@ const (
 	obstacleMemory = "may contain a memory"
 )
 
-// FindObstacle says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.
+// FindObstacle says why a text cannot be an attachment, or returns "". private says that the text may quote a memory.
 func FindObstacle(text string, bytesMax int, private bool) string {
 	if private || (len(text) <= bytesMax && redact.MentionsMemory(text)) {
 		return obstacleMemory

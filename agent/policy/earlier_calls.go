@@ -11,7 +11,8 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 )
 
-// ToEarlierCall returns a call that has succeeded, as the conditions of later calls see it.
+// ToEarlierCall returns a call that has succeeded, as the conditions of later calls see it. It has only the arguments
+// that the tool's declaration keeps, and none if they contain a secret.
 func (e *Evaluator) ToEarlierCall(c *Call, at time.Time) condition.EarlierCall {
 	var names []string
 	if declared := e.Declare(c).Declared; declared != nil {

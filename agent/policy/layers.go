@@ -118,6 +118,7 @@ func (ev *evaluation) applySharedRules(findings []guard.Finding) {
 	}
 	for _, i := range inProof.Counted {
 		rule := &rules[i]
+		// A rule that matches only a guess cannot deny, so count the call under a copy that requires approval.
 		// Otherwise the call would be denied while the region is unreachable, although the region would only hold it.
 		if slices.Contains(inProof.Guessed, i) {
 			rule = new(rules[i])
@@ -177,7 +178,8 @@ func (ev *evaluation) applyLocalLayer(layer *constitution.Layer, mildest effect.
 		return
 	}
 
-	// A further pattern of a label also counts for the rules of the federation and the region.
+	// The layer adds patterns to labels, which the shared rules may use too. So analyze the call again with the merged
+	// labels, and apply both sets of rules.
 	shared := ev.evaluator.policy
 	all := constitution.Stack(&constitution.Layer{Labels: shared.Labels, Rules: shared.Rules}, layer)
 	ev.applyRules(all.Rules, ev.examine(newGuard(all.Labels)), mildest)
@@ -282,7 +284,8 @@ func (ev *evaluation) conditionRunFor(rule *effect.Rule) *condition.Evaluation {
 	return ev.conditionRuns[share]
 }
 
-// factsForProject leaves only the call itself. Otherwise denials could tell a hostile project the rest, bit by bit.
+// factsForProject returns the facts without the context and the earlier calls. Otherwise denials could leak those to a
+// hostile project, bit by bit.
 func factsForProject(all *condition.Facts) *condition.Facts {
 	hidden := func() ([]condition.EarlierCall, error) {
 		return nil, errors.New("project rules can't read earlier calls")

@@ -39,7 +39,7 @@ type Ruling struct {
 	// These come from the rules of the federation and the region alone, so they may go into a proof.
 	Shared     effect.Verdict // what the region will say, if the call is within its limits
 	Effects    []effect.Effect
-	Cleared    []string         // ids of the conditions that are false, sorted
+	Cleared    []string         // IDs of the conditions that are false, sorted
 	Amounts    map[string]int64 // the arguments that Counted adds up, in millionths
 	Counted    []*effect.Rule   // toward whose limits the call counts
 	AuditRules []*effect.Rule   // in audit mode, which would have denied or asked
@@ -67,7 +67,8 @@ type Ruling struct {
 	Keep          bool
 	KeptArguments string
 
-	// Secrets has the values that a person could declare false alarms. It is nil if there are too many to list.
+	// Secrets has the values that a person could declare false alarms. For a model request, it is nil if there are too
+	// many to list.
 	Secrets []secret.Credential
 }
 
@@ -98,7 +99,7 @@ func (r *Ruling) Explanation() string {
 		return r.Message
 	}
 
-	// The rule's message is about targets, and those of this call are the person's own.
+	// Only the alarm triggered the rule. Its message would be misleading, because no target is untrusted.
 	if r.Rule == effect.OutsideRule && r.Rating.Alarm != "" && len(r.Rating.Noise) == 0 {
 		return r.Rating.Alarm
 	}
@@ -229,7 +230,8 @@ func (r *Ruling) MayChange(call *Call) bool {
 	return !leaderanalysis.OnlyReads(call.Tool, leaderanalysis.Arguments(call.Input), r.Effects)
 }
 
-// Overrule replaces the verdict by one that the rules alone could not reach, such as the region's about a limit.
+// Overrule replaces the verdict by one that the rules alone could not reach, such as the region's about a limit. The
+// message is remark, after the rule's own message if it is one of [Ruling.Limits].
 func (r *Ruling) Overrule(verdict effect.Verdict, rule, remark string) {
 	r.Verdict = verdict
 	r.Rule = rule

@@ -58,6 +58,7 @@ func (s *Scope) coversPath(path string, runsThere bool) bool {
 	if runsThere {
 		return settings.RealProject(path) == s.Project
 	}
+	// The rule is about files outside the project, so the call may name those of other projects.
 	if slices.Contains(s.Match.Where, effect.InHome) {
 		return true
 	}
@@ -66,6 +67,7 @@ func (s *Scope) coversPath(path string, runsThere bool) bool {
 	for homefile.IsMissing(path) && path != filepath.Dir(path) {
 		path = filepath.Dir(path)
 	}
+	// Only a path in another git repository is out of scope.
 	project := settings.RealProject(path)
 	return project == s.Project || project == settings.UserHomeDir() || homefile.IsMissing(project+"/.git")
 }

@@ -44,7 +44,7 @@ type ApprovalRequest interface {
 	// AddSession notes that the attempt's session waits for a request that is sent. It reports whether the attempt
 	// needs a record, because it is the first one in that session.
 	AddSession(tx *store.Tx) bool
-	// Queue notes that the request is on its way, and returns its id and its step. denied is the call's first step.
+	// Queue notes that the request is on its way, and returns its ID and its step. denied is the call's first step.
 	Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step)
 }
 
@@ -54,7 +54,7 @@ type Ticket struct {
 	Entry       int64
 	Digest      string                  // of the proof
 	Earlier     int64                   // the entry that the call retries or repeats, or 0
-	Attachments []attachment.Attachment // the input and the idempotency key, as far as the region has them
+	Attachments []attachment.Attachment // the input and the idempotency key, if the region has them
 }
 
 // unusedSession is a session in the ledger whose call does not run. It must still be closed.
@@ -114,6 +114,7 @@ func (r *Recorder) NewAttempt(call *policy.Call, ruled *policy.Ruling, line *sto
 func (att *Attempt) DigestInput() {
 	call := att.Call
 	pending := att.Pending
+	// A disclosed input has its digest already.
 	if pending.Data.Input == nil {
 		pending.Data.Input = att.privateInputDigest()
 	}
@@ -142,7 +143,7 @@ func (att *Attempt) Overrule(verdict effect.Verdict, rule, remark string) {
 	att.Pending.Data.Meta.Log.Digest = logDigest(att.settings, att.Line)
 }
 
-// MarkDenied notes that the call is denied, although its rule would only ask.
+// MarkDenied changes the log line to a denial, and leaves the ruling as it is, which only requires approval.
 func (att *Attempt) MarkDenied() {
 	att.Line.Decision = effect.Deny
 	att.Pending.Data.Meta.Log.Digest = logDigest(att.settings, att.Line)

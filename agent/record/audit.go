@@ -15,9 +15,10 @@ import (
 // ToolAudit is the tool name in the record of an audit.
 const ToolAudit = "audit"
 
-// StoreAudit records the verdict about a model's receipt, in a session of its own. It returns the id of the record in
+// StoreAudit records the verdict about a model's receipt, in a session of its own. It returns the ID of the record in
 // the log.
 func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.Audit) (id string, err error) {
+	// Return an error here, because encoding the record would panic.
 	if _, err := json.Marshal(verdict); err != nil {
 		return "", fmt.Errorf("failed to record the audit: %w", err)
 	}

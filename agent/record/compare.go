@@ -123,7 +123,7 @@ func contradictsVerdict(record *store.LogLine, verdict outcome.Verdict) bool {
 	return hasAny && !hasThis
 }
 
-// UnsubmittedIDs returns the ids of the records whose proofs are not in the ledger yet.
+// UnsubmittedIDs returns the IDs of the records whose proofs are not in the ledger yet.
 func (r *Recorder) UnsubmittedIDs() (map[string]bool, error) {
 	ids := map[string]bool{}
 	err := r.home.Store.View(func(tx *store.Tx) {
@@ -157,7 +157,7 @@ const (
 	Unproven = "missing from the ledger"
 )
 
-// CompareLog compares the calls in the log with their proofs: all calls, or only those with the given ids. The caller
+// CompareLog compares the calls in the log with their proofs: all calls, or only those with the given IDs. The caller
 // passes the region's proofs, latest first. CompareLog reads no more of them than it needs. It returns the number of
 // calls whose proof says the same.
 func (r *Recorder) CompareLog(
@@ -178,6 +178,7 @@ func (r *Recorder) CompareLog(
 		return 0, nil, err
 	}
 
+	// Report the records that should have a proof. One that logs an error may never have had any.
 	for id, record := range run.records {
 		inEarlierLedger := record.At < run.oldestProven
 		if !inEarlierLedger && !run.proven[id] && !unsubmitted[id] && record.Error == "" {
@@ -197,9 +198,9 @@ type comparison struct {
 	onlyIDs  []string
 	began    string
 
-	records      map[string]*store.LogLine // by id
+	records      map[string]*store.LogLine // by ID
 	oldestLogged string                    // older proofs are not compared
-	proven       map[string]bool           // by id
+	proven       map[string]bool           // by ID
 	oldestProven string
 
 	matching    int

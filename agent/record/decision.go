@@ -14,13 +14,13 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// ErrOvertaken means that an attempt must be decided again. An equal one has just joined the first integration's call,
-// or a parallel one has used the rest of the budget.
+// ErrOvertaken means that an attempt must be decided again. A concurrent attempt has joined the first integration's
+// call before it, or has used the rest of the budget.
 var ErrOvertaken = errors.New("another call has already used the approval or the budget")
 
-// StoreToolCall stores an attempt and all that follows from its verdict in one transaction, unless the store has its
-// call already: from another integration, or from an earlier attempt with the same decision. approvalID is the id under
-// which the call awaits approval, or "". A denial is on disk when it returns.
+// StoreToolCall stores an attempt in one transaction: its log line, and its denial or pending call. It adds no second
+// record if another integration, or an earlier attempt with the same decision, has stored the call. approvalID is the
+// ID under which the call awaits approval, or "". A denial is on disk when it returns.
 //
 // The error may match [ErrOvertaken], [outbox.ErrFull] or an error of [store.Store.Update].
 func (r *Recorder) StoreToolCall(ctx context.Context, att *Attempt, verdict effect.Verdict, approvalID string) error {
@@ -30,7 +30,7 @@ func (r *Recorder) StoreToolCall(ctx context.Context, att *Attempt, verdict effe
 	})
 }
 
-// Store is [Recorder.StoreToolCall] for a call that no integration repeats by its id.
+// Store is [Recorder.StoreToolCall] for a call that no integration repeats by its ID.
 func (r *Recorder) Store(ctx context.Context, att *Attempt, verdict effect.Verdict) error {
 	return r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.storeAttempt(tx, att, verdict) })
 }
@@ -91,7 +91,7 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 
 // isAlreadyRequested reports whether an earlier attempt has requested the approval that this one waits for.
 func (att *Attempt) isAlreadyRequested(tx *store.Tx) bool {
-	// If the ledger names this attempt already, the log must have it.
+	// An attempt whose step the region has refused is in the ledger, so it needs its own log line.
 	return att.Awaits != nil && !att.Refused && att.Awaits.IsSent(tx)
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// An integration may send one call twice, for example after it lost the response. The stored responses say which
-// calls are recorded already. An agent may find a way to write them, so they never decide: a repeat is evaluated again,
-// and is not recorded if it gets the same decision. A call without an id has no repeats.
+// An integration may send one call twice, for example after it lost the response. The stored responses say which calls
+// are recorded already. An agent may find a way to write them, so they never determine a verdict: a repeat is evaluated
+// again, and is not recorded if it gets the same decision. A call without an ID has no repeats.
 
 // dedupKeys are digests that are equal for a message and its repeats. They ignore the agent, which two integrations may
 // name differently.
@@ -41,6 +41,7 @@ func (d decision) summary() string { return string(d.verdict) + d.approvalID }
 
 // isRepeat reports whether an attempt needs no record, because the call's last attempt got the same decision.
 func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision) bool {
+	// A changed decision, a step of its own, or an integration that never repeats make this a new attempt.
 	if last.Summary != decided.summary() || att.Pending.InLedger() || !att.Call.MayRepeat() {
 		return false
 	}
@@ -59,7 +60,7 @@ func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision)
 	return earlier != nil && !earlier.Overdue && earlier.belongsTo(att.Pending.Agent, att.Pending.Owner)
 }
 
-// LockCall waits until no other goroutine or process evaluates a call with this id. The calls share 256 files.
+// LockCall waits until no other goroutine or process evaluates a call with this ID. The calls share 256 lock files.
 func (r *Recorder) LockCall(ctx context.Context, call *policy.Call) (*os.File, error) {
 	name := homefile.KeyOf(call.Session + "\x00" + call.ID)[:2]
 	return durable.Lock(ctx, r.home.Path("locks", name), durable.LockPoll)

@@ -89,7 +89,7 @@ func TestRepeat_SameIDWithOtherInputIsNewCall(t *testing.T) {
 	governtest.WantRecords(t, h, 3, "make a:allow:done", governtest.DeniedCommand+":deny:", "make b:allow:failed")
 }
 
-// TestRepeat_ResultWithoutMatchingCall repeats results whose call was not asked about, had another input, or has no id.
+// TestRepeat_ResultWithoutMatchingCall repeats results whose call was not asked about, had another input, or has no ID.
 func TestRepeat_ResultWithoutMatchingCall(t *testing.T) {
 	h := governtest.NewOfflineHome(t)
 	h.Before(t.Context(), governtest.ShellCall(t, "t2", "make b"))
@@ -150,7 +150,7 @@ func TestRepeat_DenialAfterCrashIsRecordedOnce(t *testing.T) {
 	}
 }
 
-// An agent runs a call again with the same id, to keep the second run out of the log, or to get past a full outbox.
+// An agent runs a call again with the same ID, to keep the second run out of the log, or to get past a full outbox.
 func TestRepeat_SecondRunWithSameIDIsRecorded(t *testing.T) {
 	h, c := governtest.NewOfflineHome(t), governtest.ShellCall(t, "t1", "make")
 	for _, failed := range []bool{true, false} {
@@ -168,7 +168,7 @@ func TestRepeat_SecondRunWithSameIDIsRecorded(t *testing.T) {
 	}
 }
 
-// TestRepeat_SecondProxyCallWithSameIDIsRecorded: an MCP client repeats a call with its id, and never asks for the second
+// TestRepeat_SecondProxyCallWithSameIDIsRecorded: an MCP client repeats a call with its ID, and never asks for the second
 // result.
 func TestRepeat_SecondProxyCallWithSameIDIsRecorded(t *testing.T) {
 	h, c := governtest.NewHome(t), &policy.Call{Agent: "mcp", Session: "s", ID: "toolu_1", Tool: "mcp__shop__find", Event: policy.EventMCP}

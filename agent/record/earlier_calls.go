@@ -63,7 +63,7 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 			"or its earliest calls are no longer stored: start a new conversation", store.EarlierMax)
 	}
 
-	// A call must not find itself: neither its first attempt, nor what another integration has made of it.
+	// A call must not find itself: neither its first attempt, nor its record from another integration.
 	ownKey := earlierKey(r.home.Settings, call)
 	mayBeRepeat := call.ID != "" && call.MayRepeat()
 
@@ -87,7 +87,7 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 }
 
 // LockConversation waits until no other goroutine or process evaluates a call of a conversation. That keeps two
-// simultaneous calls from both finding that they are the first. The conversations share 256 files.
+// simultaneous calls from both finding that they are the first. The conversations share 256 lock files.
 func (r *Recorder) LockConversation(ctx context.Context, call *policy.Call) (*os.File, error) {
 	return durable.Lock(ctx, r.home.Path("locks", "earlier-"+homefile.KeyOf(call.Session)[:2]), durable.LockPoll)
 }

@@ -20,20 +20,20 @@ type Pending struct {
 	CLI string `json:"-"` // session of the CLI
 	Key string `json:"-"` // see [pendingKey]
 
-	Record       string          `json:"record"` // id in the log
+	Record       string          `json:"record"` // ID in the log
 	At           string          `json:"at"`
 	Agent        string          `json:"agent"`
 	Tool         string          `json:"tool"`
 	Input        string          `json:"input"`             // keyed digest, which shows if another hook changes it
 	Session      string          `json:"session,omitempty"` // in the ledger, if that has the first step already
-	Call         string          `json:"call,omitempty"`    // the CLI's id of the call
+	Call         string          `json:"call,omitempty"`    // the CLI's ID of the call
 	Owner        string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
 	Transcript   string          `json:"transcript,omitempty"`
 	InputChanged bool            `json:"changed,omitempty"`       // another hook changed the input
 	Overdue      bool            `json:"overdue,omitempty"`       // it has a record; see [Recorder.StoreOverdue]
-	Private      bool            `json:"private,omitempty"`       // the result may have the words of a memory
+	Private      bool            `json:"private,omitempty"`       // the result may quote a memory
 	SendsOutput  bool            `json:"sends_output,omitempty"`  // even if the record is not a full one
-	ViolatedRule string          `json:"violated_rule,omitempty"` // rule that forbids the call
+	ViolatedRule string          `json:"violated_rule,omitempty"` // rule that denies the call or requires approval
 	Tier         string          `json:"tier,omitempty"`          // see [store.Item.Tier]
 	Data         outbox.StepData `json:"data"`                    // data of the transition to computing
 
@@ -129,7 +129,7 @@ func (r *Recorder) pendingToolCalls() ([]*Pending, error) {
 // findPending returns the pending call whose result is reported, or nil. input is the digest of the reported input.
 //
 // Another hook may have changed the input, or the report may not have it. If no call has the input, findPending returns
-// the latest one with the id. Without an id, it returns the only pending call of the tool.
+// the latest one with the ID. Without an ID, it returns the only pending call of the tool.
 func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *Pending {
 	if candidates := pendingWithSameKey(tx, call); len(candidates) > 0 {
 		return cmp.Or(r.findByInput(candidates, call, input), candidates[len(candidates)-1])

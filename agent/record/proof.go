@@ -106,7 +106,7 @@ func (r *Recorder) newPending(att *Attempt) *Pending {
 		Tier:         att.Ruling.Tier.String(),
 		Data:         step,
 
-		// The result of a change is needed to reconcile it. That of a read would copy the customer's data.
+		// The output of a change is needed to reconcile it. Sending the output of a read would copy customer data.
 		SendsOutput: att.Ruling.Sent.Input != "" && att.Ruling.MayChange(att.Call),
 	}
 }
@@ -204,7 +204,7 @@ func (att *Attempt) deniedStepData() outbox.StepData {
 	data.Approval = ""
 	data.Meta.Rule = att.Pending.ViolatedRule
 
-	// Honest agents meet approvals, rejections and limits too, so those must not cost reputation.
+	// Only a forbidden call costs reputation, because honest agents run into approvals, rejections and limits too.
 	data.Meta.Verdict = wire.VerdictWithheld
 	if att.Ruling.Forbidden {
 		data.Meta.Verdict = wire.VerdictDenied
@@ -262,7 +262,8 @@ func (p *Pending) elapsedMillis() int64 {
 	return max(time.Since(began).Milliseconds(), 0)
 }
 
-// violatesRule reports whether a rule forbids the call, nobody approved it, and the ledger does not have it yet.
+// violatesRule reports whether a rule denies the call or requires approval, nobody approved it, and the ledger does not
+// have it yet.
 func (p *Pending) violatesRule() bool {
 	return p.ViolatedRule != "" && p.Data.Approval == "" && !p.InLedger()
 }

@@ -2,11 +2,12 @@
 //
 // An [Attempt] is a single request to evaluate a call. The [Recorder] stores it with its verdict in one transaction.
 // Denials go to the outbox; other calls remain [Pending] until a second transaction stores the result. Duplicate
-// messages, overlapping integrations and crashes never lose or duplicate a record. [Recorder.CompareLog] detects later
-// changes to the log.
+// messages, overlapping integrations and killed processes never lose or duplicate a stored record, but a crash of the
+// machine may lose a pending call. [Recorder.CompareLog] detects later changes to the log.
 //
 // A call is submitted ahead if the region commits its first step before it runs. A turn is an agent's work between two
-// prompts. A fault is a failure of bizra itself, such as a full disk. A repeat is a second message about the same call.
+// prompts. A fault is a failure of bizra itself, such as a full disk. A repeat is a second message about the same call,
+// and not the second run with one idempotency key that [policy.Ruling.Repeat] is about.
 //
 // The package makes no decisions. Because an agent may tamper with the store, a stored call is never treated as an
 // approval. The tests that compare the log with a ledger are in agent/integration.
@@ -24,7 +25,8 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// Timeout limits how long a call may wait for file locks. Agents wait longer for a response.
+// Timeout limits the work on one call or result, including waits for file locks and for the region. Agents wait longer
+// for a response.
 const Timeout = 10 * time.Second
 
 // Recorder records the calls of a home. It is safe for concurrent use.
@@ -47,8 +49,8 @@ func (r *Recorder) With(current *homedir.Home) *Recorder {
 	return &Recorder{home: current, processState: r.processState}
 }
 
-// RunLogged runs work with the deadline [Timeout]. If it fails, Try logs the error with the agent, session and name of
-// event.
+// RunLogged runs work with the deadline [Timeout]. If work fails, it logs the error with the agent, session, tool and
+// event name of event.
 func (r *Recorder) RunLogged(ctx context.Context, event *policy.Call, work func(context.Context) error) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, Timeout)

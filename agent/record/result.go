@@ -20,7 +20,7 @@ type Result struct {
 type resultReport struct {
 	call        *policy.Call
 	dedupKey    string // see [dedupKeys]
-	inputDigest string // digest
+	inputDigest string // see [Recorder.inputDigest]
 	observation observation
 	output      Text
 	reevaluated *Attempt // the call with the input that ran; nil unless [errNeedsRuling] has asked for it
@@ -82,7 +82,8 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 		return nil
 	}
 
-	// Some CLIs omit the input of a failed call, and the gateway never has it. That is no change.
+	// Some CLIs omit the input of a failed call, and the gateway never has it. A missing input does not count as
+	// changed.
 	inputChanged := pending != nil && pending.Input != report.inputDigest && len(call.Input.Fields()) > 0
 	if (pending == nil || inputChanged) && report.reevaluated == nil {
 		return errNeedsRuling
@@ -101,7 +102,8 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 		line.Ran = report.reevaluated.Line.Input
 	}
 
-	// Only the pending call knows whether its output differs from the default: never sent, or always.
+	// Override the configured way to record the output: one that may quote a memory is never sent, and that of a
+	// disclosed change is sent even without full records.
 	switch {
 	case pending.Private:
 		report.output = NewText(r.home.Settings, output, true)
@@ -138,7 +140,7 @@ func (r *Recorder) trustApprovedTargets(tx *store.Tx, ran *Pending) {
 func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending *Pending, isDuplicate bool) {
 	call := report.call
 
-	// The gateway reports only calls that it has passed. If one is no longer pending, a hook was faster.
+	// The gateway reports only calls that it has passed. If one is no longer pending, a hook has reported it.
 	if call.Event == policy.EventGateway {
 		pending = r.findPending(tx, call, report.inputDigest)
 		return pending, pending == nil

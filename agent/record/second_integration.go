@@ -23,14 +23,14 @@ import (
 // Two integrations may see one call: an agent CLI's hook, and the gateway, an SDK's adapter or the MCP proxy. Each
 // evaluates it. If the second one allows it, the first one's pending call is its only record.
 
-// LoadFirstIntegration returns the pending call of another integration with the id, the tool and the input of an
+// LoadFirstIntegration returns the pending call of another integration with the ID, the tool and the input of an
 // attempt, or nil.
 func (r *Recorder) LoadFirstIntegration(att *Attempt) (first *Pending, err error) {
 	err = r.home.Store.View(func(tx *store.Tx) { first = r.findFirstIntegration(tx, att) })
 	return first, err
 }
 
-// findFirstIntegration returns the pending call of another integration with the same id, tool and input, or nil.
+// findFirstIntegration returns the pending call of another integration with the same ID, tool and input, or nil.
 func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 	call := att.Call
 	// The gateway is always the first to see a call.
@@ -59,7 +59,7 @@ func (r *Recorder) newUnevaluatedAttempt(call *policy.Call) *Attempt {
 }
 
 // ConversationOf returns the conversation in which a call's targets are looked up. A proxy sees no prompts, so it uses
-// the session of a hook that has passed the call. Otherwise it would ask about targets that the person named.
+// the session of a hook that has passed the call. Otherwise targets that the person named would require approval.
 func (r *Recorder) ConversationOf(call *policy.Call) string {
 	if call.Event != policy.EventMCP {
 		return call.ConversationName()
@@ -79,7 +79,7 @@ func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
 		return p.CLI == call.Session
 	}
 
-	// A proxy asks once for each run, so a second attempt means that its client has repeated the id. But it may be
+	// A proxy asks once for each run, so a second attempt means that its client has repeated the ID. But it may be
 	// the third integration, after the gateway and a hook.
 	second := p.Data.Meta.Second
 	return second == nil || (p.Data.Meta.Event == policy.EventGateway && second.Event != policy.EventMCP)
@@ -136,7 +136,7 @@ func mergeIntoFirst(tx *store.Tx, first *Pending, second *Attempt, keys dedupKey
 		tx.PutResponse(keys.result, store.Response{Record: first.Record})
 	}
 
-	// An SDK reports the result under its own id, and the gateway then finds nothing left to report.
+	// An SDK reports the result under its own ID, and the gateway then finds nothing left to report.
 	if first.Data.Meta.Event == policy.EventGateway && second.Call.FromSDK() {
 		tx.DeletePending(first.Key, first.Record)
 		first.Key = second.Pending.Key

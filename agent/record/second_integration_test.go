@@ -44,7 +44,7 @@ func TestTwoIntegrations_ProxyKnowsPromptsOfHook(t *testing.T) {
 func TestGateway_RecordsEachRunOnce(t *testing.T) {
 	h := governtest.NewOfflineHome(t)
 	gateway, _ := governtest.CallAtGatewayAndHook(t, "codex", "make")
-	for range 2 { // some backends give all calls one id
+	for range 2 { // some backends give all calls one ID
 		governtest.WantVerdict(t, h, "at the gateway", gateway, effect.Allow)
 		governtest.ReportFailureAtGateway(t, h, &policy.Call{Agent: "another", Session: gateway.Session, ID: gateway.ID})
 		governtest.ReportFailureAtGateway(t, governtest.Reopen(t, h), gateway)

@@ -18,7 +18,7 @@ type Session struct {
 	Agent, ID, Dir string
 	Refused        RefusalFinder // may be nil
 
-	owner string // if set, the calls of other processes go on; see [Recorder.OwnCalls]
+	owner string // if set, only the calls of this process end; see [Recorder.OwnCalls]
 }
 
 // RefusalFinder finds out why a call has no result, for agents that do not report refusals. It receives
@@ -122,13 +122,13 @@ func (r *Recorder) ResolveRefused(ctx context.Context, findRefusal RefusalFinder
 	return nil
 }
 
-// OwnCalls is for a process that alone can report the results of its calls. It holds a file lock, which its pending
-// calls name. If it is killed, the service or the next such process records them. Call OwnCalls before the first call,
-// and close the file after the last End.
+// OwnCalls marks this process as the owner of its calls, because no other can report their results. It takes a file
+// lock, whose name each pending call stores. If the process is killed, [Recorder.EndAbandoned] records those calls.
+// Call OwnCalls before the first call, and close the file after the last End.
 func (r *Recorder) OwnCalls(ctx context.Context) (*os.File, error) {
 	r.owner = "owner-" + store.NewID() + ".lock"
 
-	// Under its final name, another process could take the file for abandoned before it is locked.
+	// Lock the file under a temporary name, or another process could find it unlocked and treat it as abandoned.
 	lock, err := durable.Lock(ctx, r.home.Path(r.owner+".new"), 0)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ const (
 	scannedBytesMax  = 16 << 10 // of a command, and of an output
 )
 
-// The words with which a command runs a check, and those with which it only shows a text. The first such word counts.
+// Words that show that a command runs a check, and words that show that it does not; see [isCheckCommand].
 const (
 	checkWords = " test tests pytest unittest jest vitest mocha rspec phpunit ctest tox nextest playwright " +
 		"e2e check typecheck lint eslint ruff mypy " +
@@ -123,7 +123,8 @@ func observeResult(call *policy.Call, result Result) observation {
 		seen.undoMark = computeMark(nil, input.file, input.after, input.before)
 	}
 
-	// Beside a shell command there is only its description, which an agent varies. Of other calls, all counts.
+	// Identify a shell call by its command, because an agent varies the description. For other calls, the whole input
+	// counts.
 	identity := input.command
 	if isShell := input.command != "" && input.file == ""; !isShell {
 		identity = call.Input.Canonical()
