@@ -10,7 +10,8 @@
 //
 //   - To follow a command or an argument is to simulate it in a [shell.Shell], which collects the findings.
 //   - A finding is an effect together with its part: the piece of the call that causes it.
-//   - A guess is a finding that rests only on a name. It can require approval, but it cannot deny a call.
+//   - A guess is a finding that rests only on a name. It can require approval, but only a rule that names the tool can
+//     deny a call because of it.
 //   - A touch is an ordinary access to a file, host or branch. It becomes a finding only if it gets a label.
 //   - An unplaced finding may happen outside the project, in a place that the call does not name.
 //   - An interpretation is one way in which a tool could read its arguments. The guard follows each of them.
@@ -63,8 +64,8 @@ type Call struct {
 // interpretations count as unknown code. One that has begun is stopped only by the [work.Meter], which all calls with
 // this budget share.
 type Budget struct {
-	Left       int
-	PerReading int // fixed charge for each pass over a call, on top of the shell's work
+	Left    int
+	PerPass int // fixed charge for each pass over a call, on top of the shell's work
 
 	meter *work.Meter
 }
@@ -116,7 +117,7 @@ func (b *Budget) isSpent() bool { return b != nil && (b.Left <= 0 || b.meter.IsS
 // charge deducts the work of a shell that has followed a call.
 func (b *Budget) charge(s *shell.Shell) {
 	if b != nil {
-		b.Left -= b.PerReading + s.Work()
+		b.Left -= b.PerPass + s.Work()
 	}
 }
 
@@ -274,7 +275,7 @@ func dropRedundantGuesses(found []Finding) []Finding {
 		}
 	}
 
-	// A guess that may happen outside the project stays, unless the evidence says that too.
+	// An unplaced guess stays, unless the certain finding is unplaced too.
 	all := slices.Clone(found)
 	return slices.DeleteFunc(found, func(f Finding) bool {
 		plain := f.Effect
