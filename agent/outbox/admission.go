@@ -87,6 +87,8 @@ func (o *Outbox) readPauses(agentID string) (own store.Pause, offline bool) {
 	var pauses map[string]store.Pause
 	_ = o.store.View(func(tx *store.Tx) { pauses = tx.Pauses() }) // the call fails later if the store cannot be read
 
+	// The pause of all agents counts until the attempt after it has had time to fail. An unreachable region never
+	// causes a pause longer than pauseUnreachableMax.
 	untilRetry := time.Until(pauses[""].Until)
 	return pauses[agentID], -attemptTimeout < untilRetry && untilRetry <= pauseUnreachableMax
 }
@@ -183,6 +185,7 @@ func (o *Outbox) fetchAdmission(ctx context.Context, agentID string) admission {
 		known.Problem = format.Truncate(err.Error(), store.ErrorMax)
 		known.Terms = terms
 	case isTokenError(err):
+		// This machine may not read the registration, so only a refused record can deny the agent.
 		known.Problem = ""
 		known.Terms = terms
 	case err == nil:
@@ -194,7 +197,7 @@ func (o *Outbox) fetchAdmission(ctx context.Context, agentID string) admission {
 	o.identities.update(&known, err == nil)
 	isRefusal := known.Problem != ""
 
-	// The error is dropped, because without the file the next call asks again.
+	// Only a refusal is synced to disk. The error is dropped, because without the file the next call asks again.
 	_ = homefile.WriteJSON(o.admissionPath(agentID), known, isRefusal)
 	return known
 }

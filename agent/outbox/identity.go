@@ -93,8 +93,8 @@ func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed
 	}
 	o.fetchAdmission(ctx, agentID)
 
-	// A service reads the rules each minute, unless its machine has slept. Otherwise they must last until the next
-	// request.
+	// Without a service, nothing refreshes the rules for another admissionTTL, so they must be that much younger now. A
+	// service refreshes them each minute, so there they are too old only after the machine has slept.
 	ageMax := refreshInterval - admissionTTL
 	if o.Served.Load() {
 		ageMax = refreshInterval
@@ -118,7 +118,8 @@ func (o *Outbox) needsIdentityFetch(agentID string) bool {
 		return false
 	}
 
-	// An exemption must come from the region. An agent could put back a file from before it left the team.
+	// Only the region can confirm an exemption, because an agent could restore a stored admission from before it left
+	// the exempt team.
 	if who := o.Who(agentID); who != nil && who.Is(settings.WebForms) {
 		return true
 	}

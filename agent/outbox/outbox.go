@@ -243,6 +243,7 @@ func (o *Outbox) EnsureRegistered(ctx context.Context, agentID string) error {
 
 	_, err := region.Agent(ctx, agentID)
 	if errors.Is(err, wire.ErrNotFound) {
+		// An empty session serves as the first record.
 		_, err = o.SubmitStep(ctx, "agent", agentID, ClosingStep(nil))
 	}
 	return err

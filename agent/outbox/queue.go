@@ -95,7 +95,7 @@ func (queue *sessionQueue) restore(body []byte) {
 	}
 	queue.chain.Reset(queue.Tip)
 	for _, s := range queue.Signed {
-		_ = queue.chain.Restore(s.stepID, s.Submission) // no region has accepted what is not an envelope
+		_ = queue.chain.Restore(s.stepID, s.Submission) // a malformed envelope cannot be in the ledger
 	}
 }
 
@@ -191,7 +191,7 @@ func (sub *submitter) fetchTip(ctx context.Context, queue *sessionQueue) error {
 	switch {
 	case errors.Is(err, wire.ErrNotFound):
 		queue.chain.Reset(wire.Tip{})
-	case isTokenError(err): // a new session needs no reading
+	case isTokenError(err): // this machine may not read the tip, and a new session has none
 		queue.continueInNewSession(queue.session + ".")
 	case err != nil:
 		return err
@@ -243,7 +243,7 @@ func (sub *submitter) signQueue(queue *sessionQueue) {
 
 	switch {
 	case queue.Fallback == fallbackDue:
-		// The session's id may be the cause of the refusals, so the new one has nothing of it.
+		// The session's id may be the cause of the refusals, so the new ID does not contain it.
 		queue.Fallback = fallbackTried
 		queue.continueInNewSession(sub.SessionPrefix("continued"))
 	case queue.chain.Tip().State == StateTerminated:
@@ -259,7 +259,8 @@ func (sub *submitter) signQueue(queue *sessionQueue) {
 	}
 }
 
-// handleSigningFailure handles an item that could not be signed. The item gets a stand-in, unless it already has one.
+// handleSigningFailure handles an item that could not be signed, also because of [errChainFull]. If no envelope is
+// pending, the item gets a stand-in, or its stand-in counts as refused.
 func (sub *submitter) handleSigningFailure(queue *sessionQueue, item *roundItem, err error) {
 	switch {
 	case len(queue.chain.Pending()) > 0:
@@ -284,7 +285,8 @@ func (sub *submitter) signItem(queue *sessionQueue, item *roundItem, key *pci.Pr
 		// A move to another region keeps a rejected item's proofs, but forgets that it needs a stand-in.
 		return errors.New("the step was rejected by another region")
 	case item.Kind == store.ItemInDoubt && queue.chain.Ahead().State == StateComputing:
-		// Only one of the call's step and its denial can open the session. The call's step has.
+		// The region did accept the call, although no receipt arrived in time. So end the call's session with the
+		// result that it did not run, instead of recording a denial.
 		return signer.addEnvelope(stepID{Seq: item.Seq}, notRunStep(item.Step))
 	case queue.unattended && item.claimsClick():
 		return errors.New("the call was approved with a click, but the agent is not registered as attended " +
@@ -363,7 +365,7 @@ func (s *itemSigner) buildFields(stored pci.Value) map[string]any {
 		return fields
 	}
 
-	// A call that was submitted ahead has its result in the item that closes its session.
+	// A call that was submitted before it ran has its result in the item that closes its session.
 	previous := s.queue.Results[parent.Head]
 	if previous.Result == "" && s.item.Step.To == StateTerminated {
 		previous = parseCallResult(stored)
@@ -390,8 +392,9 @@ func (s *itemSigner) signPayload(payload *client.Payload, attachments []attachme
 	return proof, nil
 }
 
-// predictsDenial reports whether the region's rules will deny a step. The call may have been evaluated under older
-// rules.
+// predictsDenial reports whether the region's rules will deny a step. It evaluates them again, because the call may
+// have been evaluated under older ones. It assumes that the call is within its limits, unless this machine gave it a
+// verdict such as "denied".
 func (s *itemSigner) predictsDenial(step store.Step) bool {
 	var data struct {
 		Tool, Approval string

@@ -38,7 +38,7 @@ func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue
 }
 
 // registerAgent registers an agent, if this workstation joined with an invitation and the region does not know the
-// agent.
+// agent, or only with another key that is inactive.
 func (o *Outbox) registerAgent(ctx context.Context, region *client.Client, agentID string) error {
 	if o.settings.TeamInvitation() == "" {
 		return nil

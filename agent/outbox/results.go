@@ -91,7 +91,7 @@ func (sub *submitter) handleUndecided(queue *sessionQueue, result wire.ProofResu
 	case refusal == nil:
 		sub.pause("", errors.New("the region has not returned a decision for a proof"), pauseUnreachable)
 	case code == pci.RejectRoleViolation:
-		// The agent has a new key. The region will never take what the old one has signed.
+		// If the agent has a new key, the region will never accept what the old one signed, so sign the steps again.
 		if key, err := sub.settings.Key(queue.agent); err == nil && queue.Signer != keyID(key) {
 			queue.chain.Reset(queue.chain.Tip())
 			return
@@ -257,15 +257,15 @@ func CauseOf(err error) error {
 
 // explainRefusal adds advice to an error for which [isPermanentRefusal] is true.
 func explainRefusal(err error) error {
-	// The service's tunnel says what to do.
+	// Such a problem comes from this machine's own connection after its access has ended, and already has advice.
 	if problem, isProblem := errors.AsType[*wire.Problem](err); isProblem && problem.Temporary() {
 		return errors.New(problem.Detail)
 	}
 	return fmt.Errorf("the region's endpoint rejected this machine: check the address and the token (%w)", err)
 }
 
-// denyAgent pauses an agent's records, and denies its calls until the region has accepted one. With final, the records
-// are not resent until the terms change, because each attempt would add a ledger entry.
+// denyAgent pauses an agent's records, and denies its calls until the region accepts a record or the terms change. With
+// final, the records are not resent until the terms change, because each attempt would add a ledger entry.
 func (sub *submitter) denyAgent(agent string, cause error, final bool) {
 	if known := sub.paused[agent]; known != nil && known.denies {
 		return

@@ -18,7 +18,7 @@ const (
 	hookSubmitTimeout = 100 * time.Millisecond // time that a hook may spend on submitting
 	drainLockPoll     = 100 * time.Millisecond
 	refreshInterval   = time.Minute
-	pauseAfterError   = 10 * time.Second // after any other error
+	pauseAfterError   = 10 * time.Second // after an error that does not come with a pause
 )
 
 // RulesRefreshed returns a channel that receives a value after [Outbox.Serve] has read the constitution. It is for one
@@ -32,7 +32,8 @@ type Callbacks struct {
 }
 
 // Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
-// submit nothing themselves. The error matches [durable.ErrBusy] if another process did so all the time.
+// submit nothing themselves. The error matches [durable.ErrBusy] if another process held the drain lock until the
+// context ended.
 func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
 	return o.withSubmitter(ctx, drainLockPoll, false, func(sub *submitter) error {
 		stop, err := homefile.Listen(o.settings.Path(fileWakeup), o.wake)
@@ -80,7 +81,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 		sub.force = false
 		if !time.Now().Before(nextRefresh) {
 			service.Tidy()
-			_ = sub.store.Scrub(ctx) // the next one tries again
+			_ = sub.store.Scrub(ctx) // the next scrub tries again
 			nextRefresh, err = sub.refreshRules(ctx)
 		}
 
@@ -186,8 +187,9 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	err := o.withSubmitter(ctx, 0, false, func(sub *submitter) error {
 		sub.itemsMax = hookItemsMax
 		err := sub.submitAll(ctx)
+		// Scrub only if the store may hold traces of attachments, which the region may erase later.
 		if err == nil && (sub.hadAttachments || o.settings.Config.Record == settings.RecordFull) {
-			_ = o.store.Scrub(ctx) // the next one tries again
+			_ = o.store.Scrub(ctx) // the next scrub tries again
 		}
 		return err
 	})
@@ -210,7 +212,7 @@ func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 		err = o.withSubmitter(ctx, 0, true, func(sub *submitter) error {
 			err := sub.submitAll(ctx)
 			submitted = sub.submitted
-			_ = o.store.Scrub(ctx) // the next one tries again
+			_ = o.store.Scrub(ctx) // the next scrub tries again
 			return err
 		})
 		if err == nil {

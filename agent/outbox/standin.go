@@ -66,7 +66,8 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 		CLI:         ifShort(originalMeta.CLI),
 	}
 
-	// The entry of the refused step has lowered the reputation already.
+	// The stand-in must cost no reputation if the refused step's entry already has, or if the denial is late; see
+	// [downgradeLateDenial].
 	if (len(item.Proofs) > 0 || isLate(item)) && meta.Verdict == wire.VerdictDenied {
 		meta.Verdict = wire.VerdictWithheld
 	}

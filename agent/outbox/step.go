@@ -33,7 +33,7 @@ type StepData struct {
 	Cleared      []string         `json:"cleared,omitempty"`      // ids of the conditions that were false
 	Amounts      map[string]int64 `json:"amounts,omitempty"`      // in millionths, by argument
 	Conversation string           `json:"conversation,omitempty"` // keyed tag
-	Request      json.RawMessage  `json:"request,omitempty"`      // digest of a call that waits for a person
+	Request      json.RawMessage  `json:"request,omitempty"`      // digest of a call that requires approval
 	Approval     string           `json:"approval,omitempty"`
 	Meta         wire.CallMeta    `json:"meta,omitzero"`
 	Spent        *budget.Amount   `json:"spent,omitempty"` // by a model call
@@ -95,7 +95,7 @@ func ClosingStep(turn *store.Turn) store.Step {
 
 // notRunStep returns the step that ends the session of a [store.ItemInDoubt], if the region has accepted its call.
 func notRunStep(denial store.Step) store.Step {
-	original, _ := pci.Parse(denial.Data, pci.Limits{}) // without the line in the log, the result still counts
+	original, _ := pci.Parse(denial.Data, pci.Limits{}) // an error loses only the log reference and the time
 	originalMeta := wire.ReadCallMeta(original)
 
 	meta := wire.CallMeta{Log: originalMeta.Log, At: originalMeta.At, Result: store.ResultBlocked}

@@ -111,7 +111,7 @@ func (c *chain) follow(ctx context.Context, to chainHead, from evidenceSource) (
 		}
 	}
 
-	// A voter that lags behind the invitation may still have the region's layer.
+	// Try the layer even if the documents are unproven: a voter that lags behind the invitation may still have it.
 	if err == nil || errors.Is(err, errUnproven) {
 		err = cmp.Or(err, next.adoptLayer(ctx, to.RegionRules, c.last(), from))
 	}
@@ -243,6 +243,7 @@ func (c *chain) signingDocument(
 	// contains the digest of its predecessor.
 	document := c.first().Federation()
 	for document.CheckOperators(c.region, layer.Proof, nil) != nil {
+		// No earlier document can apply. The caller repeats the check, and rejects the layer.
 		if document.Version == 1 || document.Digest() == layer.Document {
 			break
 		}

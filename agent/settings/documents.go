@@ -52,6 +52,7 @@ func decodeDocument(setting string, content any) error {
 	return nil
 }
 
+// applyDocuments decodes the documents among some setting values, and makes them the active ones.
 func (s *Settings) applyDocuments(from settingValues) {
 	s.documents = documents{models: &models.Config{}}
 	s.modelsErr = decodeDocument(from[SettingModels], s.models)
@@ -102,7 +103,7 @@ func describeDocumentChange(signed, found string) string {
 	was, _ := documentEntries(signed)
 	now, err := documentEntries(found)
 	if err != nil {
-		return found
+		return found // the text of an error; see [readDocumentSetting]
 	}
 
 	var lines []string

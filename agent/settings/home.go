@@ -19,11 +19,11 @@ const (
 	FileConfig   = "hook.json"
 	FileSecret   = "salt.key"
 	FileApprover = "approver.key" // encrypted; see package internal/keyfile
-	FileReceiver = "otlp.key"     // receiver of the log; it may have a token, and no agent may read a key
+	FileReceiver = "otlp.key"     // OTLP receiver; it may hold a token, and agents may not read *.key
 	FileTeam     = "team.json"    // region that the user has joined
 	FileRules    = "rules.yaml"   // the person's layer of rules
 	FileModels   = "models.yaml"  // backends of the gateway
-	FilePolicy   = "policy.json"  // the region's
+	FilePolicy   = "policy.json"  // copy of the region's rules
 	FileStore    = "calls.db"     // see package store
 	DirKeys      = "keys"         // keys of the agents
 
@@ -72,7 +72,7 @@ func (h *Home) Reload() error {
 }
 
 // Configure changes the configuration for later calls. If the user has an approver key, most changes also need
-// [Home.Sign].
+// [Home.Sign], and a setting that returns to its strictest value loses its signature; see [Home.Withdraw].
 func (h *Home) Configure(change func(*Config)) error {
 	config := h.Config
 	change(&config)

@@ -19,7 +19,7 @@ import (
 func AgentName(agent string) string {
 	name := cmp.Or(PlainName(agent), "agent")
 
-	// The id is in each envelope, so the region would refuse them all.
+	// The ID is in every envelope, so the region would refuse them all if the name looked like a credential.
 	if redact.NodeRefuses(name) {
 		return "agent-" + homefile.KeyOf(name)[:8]
 	}
@@ -118,8 +118,8 @@ func AgentIDOnMachine(agentID, name string) string {
 	return name + "." + agent
 }
 
-// SwitchKeys sets the agents' keys for the region from aside, and activates those that were set aside for the region
-// to, if any.
+// SwitchKeys switches the agents' keys between two regions. It saves the active keys under the name from, and activates
+// those that were saved under the name to, if any.
 func (s *Settings) SwitchKeys(from, to string) error {
 	activeDir := s.Path(DirKeys)
 	for _, name := range []string{from, to} {

@@ -149,7 +149,7 @@ func (c *signatureCache) load(dir string) *signedSettings {
 
 	stored := false
 	for _, path := range signedPaths(dir) {
-		text, _ := homefile.ReadBounded(path) // another copy may be whole
+		text, _ := homefile.ReadBounded(path) // another copy may be intact
 		if c.latest != nil && bytes.Equal(text, c.text) {
 			stored = true
 		} else if s := parseSigned(text); s != nil && s.supersedes(c.latest) {
@@ -229,8 +229,8 @@ func ReceiverSetting(text []byte) string {
 // AnnotationOwnName is the annotation of the profile in [FileTeam] that has the workstation's name in its own region.
 const AnnotationOwnName = "own_name"
 
-// teamSetting identifies a team by its region, the invitation, and the document at the time of joining. The addresses
-// change without the user. data is the file of a connect.Profile.
+// teamSetting identifies a team by its region, the invitation, and the document at the time of joining. It omits the
+// addresses, which change without the user's involvement. data is the file of a connect.Profile.
 func teamSetting(data []byte) string {
 	var t struct {
 		Region      string
@@ -268,7 +268,9 @@ func (s *Settings) applySignature() {
 	}
 }
 
-// implicitSignedSettings returns the settings that count as signed while the approver key has not signed anything.
+// implicitSignedSettings returns the settings that count as signed while the approver key has not signed anything: the
+// built-in rules, the strictest or default value of each choice, and the names and nodes in the files. A machine with
+// its own region always uses that region.
 func (s *Settings) implicitSignedSettings() *signedSettings {
 	signed := &signedSettings{Settings: maps.Clone(s.fileValues), Rules: DefaultPolicy()}
 	unset := append(withdrawableSettings(), SettingTeam, SettingOwnRules, SettingModels, SettingKeep, SettingArchive)
@@ -364,8 +366,8 @@ func (s *Settings) UnsignedChanges(policy *Policy) []Change {
 	return all
 }
 
-// ChangesToSign is [Settings.UnsignedChanges] with the person's new rules. Those are active, but any program could
-// remove them.
+// ChangesToSign returns [Settings.UnsignedChanges], plus the person's new rules. Those are already active, but any
+// program could remove them until they are signed.
 func (s *Settings) ChangesToSign(policy *Policy) []Change {
 	all := s.UnsignedChanges(policy)
 	if s.ownRulesChanged() && len(policy.missingOwnRules) == 0 {
@@ -450,8 +452,8 @@ func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
 	return h.Reload()
 }
 
-// Withdraw revokes the signed values of the named settings, and of each withdrawable setting that is back at its
-// strictest value. Weakening them again requires a new signature.
+// Withdraw revokes the signed value of each withdrawable setting that is named or is back at its strictest value.
+// Weakening them again requires a new signature.
 func (h *Home) Withdraw(names ...string) error {
 	if h.signed == nil || h.signed.file.Key == nil {
 		return nil
@@ -475,11 +477,11 @@ func (h *Home) Withdraw(names ...string) error {
 	return h.Reload()
 }
 
-// SignLayer signs the rules after the approver has changed the layer written. The other layer comes from a node, which
-// is not trusted. So SignLayer fails if that layer lacks something that was signed before.
+// SignLayer signs the rules after the approver has changed one layer, which written names. The other layer comes from a
+// node, which is not trusted. So SignLayer fails if that layer lacks something that was signed before.
 func (h *Home) SignLayer(key pci.Signer, rules *Policy, written effect.Layer) error {
 	if h.signed == nil {
-		return h.Sign(key, rules)
+		return h.Sign(key, rules) // reports the missing approver key
 	}
 
 	sameConstitution := rules.Hash == h.signed.Rules.Hash

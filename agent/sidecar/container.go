@@ -48,7 +48,7 @@ func (c *container) join(ctx context.Context) (*connect.Instance, *homedir.Home,
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 
-	const failFast = false // one voter's word must not stop the outbox
+	const failFast = false // a single voter's report of a revocation must not stop the outbox
 	agent, err := c.dir.Open(ctx, failFast)
 	if err != nil {
 		return nil, nil, fmt.Errorf("failed to join the region using %s: %w", connect.InvitationEnv, err)

@@ -55,7 +55,7 @@ type response struct {
 func parseRequest(line []byte) *request {
 	r := &request{size: len(line)}
 
-	// A region does not take null as the disclosure of a call without arguments.
+	// The input defaults to {}, because a region does not accept null as a disclosed input.
 	r.call.Input, _ = policy.ParseInput([]byte("{}"))
 
 	// Even a line that is too long is decoded, because its response needs the id.

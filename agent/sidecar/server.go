@@ -183,7 +183,7 @@ func writeResponses(to io.Writer, responses <-chan response, written chan<- stru
 	defer close(written)
 	out := json.NewEncoder(to)
 	for resp := range responses {
-		_ = out.Encode(resp) // the call then does not run, but the results of other calls may still arrive
+		_ = out.Encode(resp) // without a response the call does not run, but results of others may still arrive
 	}
 }
 

@@ -96,7 +96,7 @@ func (s *Sidecar) open(ctx context.Context, invitation string, opts Options) (er
 	named, _ := userhome.ForHook("guard") // a container may have no home directory
 	user, _ := os.UserHomeDir()
 
-	// An empty BIZRA_HOME must not hide the service.
+	// If $BIZRA_HOME names a directory without a home, the home in the default directory still applies.
 	candidates := []string{named, filepath.Join(user, ".bizra")}
 	candidates = slices.DeleteFunc(candidates, func(dir string) bool { return !filepath.IsAbs(dir) })
 	if s.home, err = openInstalled(candidates); err != nil {
@@ -349,7 +349,7 @@ func (s *Sidecar) End(ctx context.Context, session record.Session) error {
 	}
 	session.Agent = s.signingAgent(session.Agent)
 	if s.home.AddAgent(session.Agent) != nil {
-		session.Agent = "" // the limit on names holds here too
+		session.Agent = "" // an end must not create a key beyond the limit of AddAgent
 	}
 	return s.governor.End(context.WithoutCancel(ctx), session)
 }
@@ -357,7 +357,8 @@ func (s *Sidecar) End(ctx context.Context, session record.Session) error {
 // Close submits the outbox, unless a service does, even if the context has ended. Call it after the last End.
 // An error says how many records still wait; they are not lost.
 func (s *Sidecar) Close(ctx context.Context) error {
-	setupErr := s.lastSetupError() // an attempt to join that was cut off could leave a lease behind
+	// This waits for an attempt to join, which could leave a lease behind if it were canceled.
+	setupErr := s.lastSetupError()
 	s.stop()
 	s.background.Wait()
 	if s.agent != nil {
@@ -369,7 +370,7 @@ func (s *Sidecar) Close(ctx context.Context) error {
 
 	// Without a home there is nothing to submit, and a running service submits the outbox itself.
 	if setupErr != nil || autostart.Running(filepath.Join(s.home.Dir, settings.FileServiceLock)) != 0 {
-		return nil // Open or Before has reported it
+		return nil // Open or Before has reported setupErr
 	}
 	if s.home.IsLocal() {
 		return nil // the records wait for `bizra up`

@@ -79,7 +79,8 @@ type Conversation struct {
 	Context json.RawMessage `json:"context,omitempty"` // facts from the application, with secrets masked
 }
 
-// HashedName stands for the name of a conversation that looks like a secret, which a node would refuse to store.
+// HashedName returns the replacement for a conversation's name that looks like a secret, which a node would refuse to
+// store.
 func HashedName(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return fmt.Sprintf("hashed-%x", sum[:12])

@@ -219,7 +219,7 @@ func (c *receiptCodec) codeStrings(values ...*string) {
 	}
 }
 
-// enumeration is a value that travels by its name, as in JSON.
+// enumeration is a value that is encoded by its name, as in JSON.
 type enumeration interface {
 	String() string
 	UnmarshalText(name []byte) error

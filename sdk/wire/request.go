@@ -128,6 +128,7 @@ func (r *Request) Verify() error {
 	hasSalt := pci.DecodeHex(attached.Salt[:], r.Salt)
 	sum := attached.Sum()
 	call := hex.EncodeToString(sum[:])
+	// The ID of a memory also covers its other fields.
 	if m := r.Memory; m != nil {
 		store := memory.Store{
 			Scope: m.Scope, Text: sum, Replaces: m.Replaces, Sources: m.Sources, Until: int64(m.Until),

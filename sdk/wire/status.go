@@ -413,7 +413,7 @@ func (s *Status) RegionsUnableToVote() (names []string) {
 		names = append(names, s.Region)
 	}
 	for i := range s.Regions {
-		// A request alone shows nothing, because a thief can send one while the region works.
+		// A readmission request alone proves nothing, because a thief can send one while the region works.
 		r := &s.Regions[i]
 		works := r.Following && !r.Silent
 		isLost := slices.Contains(s.Readmissions, r.Region) && !works
@@ -451,7 +451,7 @@ func (s *Status) MissingRegions() (names []string) {
 // Signing returns the number of regions currently signing this region's checkpoints, including this region. If exact is
 // false, count is an upper bound.
 func (s *Status) Signing() (count int, exact bool) {
-	// Nobody cosigns for a region that is in evidence, or has left the federation.
+	// Nobody cosigns for a region that has equivocated, or has left the federation.
 	if s.Attestation.Evidence || s.Document.EndedBy > 0 {
 		return 0, true
 	}

@@ -68,6 +68,7 @@ func (l *Lanes) Add(e *Entry) (lane int, from []int) {
 		}
 	}
 
+	// A denied or terminating step leaves no tip, so its lane stays free.
 	if e.Gate == "" && e.Receipt.State != "terminated" {
 		(*l)[lane] = short(e.Receipt.Head)
 	}

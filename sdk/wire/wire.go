@@ -261,6 +261,7 @@ type Agent struct {
 // Who returns the agent's identity for use in rule evaluation.
 func (a *Agent) Who() *effect.Who {
 	who := &effect.Who{Agent: a.AgentID, Name: a.Name, Owner: a.Owner, Teams: a.Teams, Unattended: !a.Attended}
+	// A self-registered agent chose its own owner, and nobody has declared where it runs.
 	if a.SelfRegistered {
 		who.Owner = ""
 		who.Unattended = false

@@ -158,7 +158,8 @@ func CallFacts(call *wire.Call, now time.Time) []Fact {
 
 // addEffects adds one fact for each of a call's effects, and then its measured SNR.
 func (f *factList) addEffects(c *wire.Call) {
-	// Only a call from the log of this machine has an id of its own. Its guard has seen the call.
+	// A call whose ID is its entry's index comes from the ledger, so its effects get a caveat. Any other comes from
+	// this machine's log, whose guard saw the call itself.
 	source := ""
 	if c.Entry != nil && strings.TrimPrefix(c.ID, "entry-") == strconv.FormatInt(*c.Entry, 10) {
 		source = ", as claimed by the agent or detected by the region"
@@ -177,7 +178,8 @@ func (f *factList) addTargets(targets effect.Targets) {
 		f.add("snr", fmt.Sprintf("%v (measured on the agent's machine)", targets))
 	}
 
-	// The signed counts do not tell a pattern from a target, so the call's own targets may all be harmless.
+	// The signed counts do not distinguish a reported injection from a target, so the call's own targets may all be
+	// harmless.
 	if targets.Noise > 0 {
 		f.add("", "a reported injection that the session has read counts as one such target")
 	}
@@ -202,7 +204,7 @@ func approvalDetails(c *wire.Call) string {
 	case c.RequestState != "":
 		return "request " + Approval(c)
 	case c.Verdict == outcome.Held && c.Result == wire.ResultRefused:
-		return ""
+		return "" // the result says that the user refused
 	case c.Verdict == outcome.Held && c.Entry == nil:
 		return "none yet: the agent CLI is prompting the user"
 	case c.Verdict == outcome.Held:

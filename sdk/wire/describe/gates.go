@@ -120,7 +120,7 @@ func EntryGates(entry *wire.Entry) []Gate {
 	receipt := entry.Receipt
 	gates := Gates(receipt.Code, receipt.Reason, &receipt.Details)
 
-	// A code does not say which kind of action it denied.
+	// Gates names the denial by its reject code, which several kinds of action share. GateOf also considers the action.
 	deniedBy := wire.GateOf(receipt)
 	if deniedBy != "" && deniedBy != wire.GateFATE && deniedBy != wire.GateStep && deniedBy != wire.GateClaims {
 		gates[len(gates)-1].Name = string(deniedBy)
@@ -195,7 +195,7 @@ func scoreLines(details *outcome.Details) (gates []Gate) {
 	for i, score := range scores.All() {
 		gate := Gate{Name: score.Name, Text: texts[i], By: score.By}
 
-		// A claim can fail a call, but nobody has measured one that passes.
+		// A score that the sender claims can fail a call, but is never marked as passed, because nobody verified it.
 		if score.Below(decision.Threshold) {
 			gate.Mark = Failed
 		} else if score.Measured() && score.By != fate.BySender {

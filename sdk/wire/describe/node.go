@@ -92,7 +92,8 @@ func JoinAddress(s *wire.Status) string {
 		addresses = slices.Clone(s.Addresses)
 	}
 
-	// Without a leader, a read replica does not learn that a voter is down. One that has told its term has responded.
+	// Without a leader, a read replica does not learn that a voter is down. So prefer the voters with the highest term:
+	// a voter whose term is known has responded.
 	voters := slices.Clone(s.Voters)
 	slices.SortStableFunc(voters, func(a, b wire.VoterStatus) int { return cmp.Compare(b.Term, a.Term) })
 	for _, voter := range voters {
