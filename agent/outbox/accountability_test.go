@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"bytes"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,4 +38,25 @@ func TestBreakerOpen_EndsAtClosingTime(t *testing.T) {
 		<-time.After(time.Minute)
 		check.Equal(t, o.IsBreakerOpen("bot"), false)
 	})
+}
+
+func TestIsAttended_RequiresResponseOfRegion(t *testing.T) {
+	registered := func(attended bool) fakeRegion {
+		return fakeRegion{body: wire.Agent{AgentID: "bot", PublicKey: publicKeyOf("bot"), Attended: attended}}
+	}
+	down := fakeRegion{status: http.StatusServiceUnavailable, body: wire.Problem{Status: http.StatusServiceUnavailable}}
+
+	for name, c := range map[string]struct {
+		region               fakeRegion
+		attended, unattended bool
+	}{
+		"attended":    {region: registered(true), attended: true},
+		"unattended":  {region: registered(false), unattended: true},
+		"no response": {region: down},
+	} {
+		t.Run(name, func(t *testing.T) {
+			check.Equal(t, c.region.openOutbox(t, false).IsAttended(t.Context(), "bot"), c.attended)
+			check.Equal(t, c.region.openOutbox(t, false).isUnattended(t.Context(), "bot"), c.unattended)
+		})
+	}
 }

@@ -112,3 +112,42 @@ func TestFetchAdmission_ChecksRegistration(t *testing.T) {
 		})
 	}
 }
+
+func TestReadPauses_ReportsOfflineOnlyAfterRecentFailure(t *testing.T) {
+	o := newOutbox(t)
+	for untilRetry, want := range map[time.Duration]bool{pauseUnreachableMax: true, -time.Hour: false, time.Hour: false} {
+		t.Run(untilRetry.String(), func(t *testing.T) {
+			check.NoError(t, o.store.Update(t.Context(), func(tx *store.Tx) error {
+				tx.PutPause(store.Pause{Until: time.Now().Add(untilRetry), Problem: "unreachable"})
+				return nil
+			}))
+
+			_, offline := o.readPauses("bot")
+			check.Equal(t, offline, want)
+		})
+	}
+}
+
+// laggingRegion rejects the first request, like a voter that has no state yet.
+type laggingRegion struct {
+	fakeRegion
+	caughtUp bool
+}
+
+func (r *laggingRegion) RoundTrip(request *http.Request) (*http.Response, error) {
+	if r.caughtUp {
+		return r.fakeRegion.RoundTrip(request)
+	}
+	r.caughtUp = true
+	rejection := wire.Problem{Status: http.StatusForbidden, Code: new(pci.RejectRoleViolation)}
+	return (&fakeRegion{status: rejection.Status, body: rejection}).RoundTrip(request)
+}
+
+func TestFetchRegistration_RetriesRoleViolation(t *testing.T) {
+	want := wire.Agent{AgentID: "bot", PublicKey: publicKeyOf("bot")}
+	o := openOutboxVia(t, &laggingRegion{fakeRegion: fakeRegion{body: want}}, false)
+
+	got, err := o.fetchRegistration(t.Context(), "bot")
+	check.NoError(t, err)
+	check.Equal(t, got, want)
+}

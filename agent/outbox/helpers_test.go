@@ -57,11 +57,17 @@ func (r *fakeRegion) RoundTrip(*http.Request) (*http.Response, error) {
 // openOutbox returns the outbox of the agent bot in this region. With closed, agents cannot register themselves.
 func (r *fakeRegion) openOutbox(t *testing.T, closed bool) *Outbox {
 	t.Helper()
+	return openOutboxVia(t, r, closed)
+}
+
+// openOutboxVia is [fakeRegion.openOutbox] for any transport.
+func openOutboxVia(t *testing.T, region http.RoundTripper, closed bool) *Outbox {
+	t.Helper()
 	agent := settings.Standalone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		URL:      "http://a.invalid",
-		Client:   &http.Client{Transport: r},
+		Client:   &http.Client{Transport: region},
 		Region:   "a",
 		Document: fsmtest.New(1, 1, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = !closed }).Document,
 	}

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"errors"
+	"net/http"
 	"testing"
 
 	"github.com/bizra/bizra/agent/store"
@@ -22,4 +23,33 @@ func TestHandleUndecided_DeniesAgentUnlessKeyWasReplaced(t *testing.T) {
 			check.Equal(t, sub.paused["bot"] != nil, denied)
 		})
 	}
+}
+
+func TestHandleUndecided_DeniesAgentOnlyForLastingCause(t *testing.T) {
+	for name, c := range map[string]struct {
+		problem wire.Problem
+		denied  bool
+	}{
+		"clock ahead": {wire.Problem{Status: http.StatusServiceUnavailable, Code: new(pci.RejectTimestampFuture)}, true},
+		"bad token":   {wire.Problem{Status: http.StatusUnauthorized}, true},
+		"overload":    {wire.Problem{Status: http.StatusServiceUnavailable}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			sub, queue := newSigningQueue(t, &store.Item{})
+			result := wire.ProofResult{Problem: &c.problem}
+			code, refusal := refusalOf(result)
+
+			sub.handleUndecided(queue, result, code, refusal)
+			check.Equal(t, sub.paused["bot"] != nil, c.denied)
+			check.Equal(t, sub.paused[""] != nil, !c.denied)
+		})
+	}
+}
+
+func TestIsPermanentRefusal_IncludesRoleViolationWithTemporaryStatus(t *testing.T) {
+	problem := &wire.Problem{Status: http.StatusServiceUnavailable}
+	check.Equal(t, isPermanentRefusal(problem), false)
+
+	problem.Code = new(pci.RejectRoleViolation)
+	check.Equal(t, isPermanentRefusal(problem), true)
 }

@@ -83,3 +83,16 @@ func TestAccepts_RequiresSignedValue(t *testing.T) {
 	check.Equal(t, protected.Accepts(SettingReceiver, "ours"), true)
 	check.Equal(t, protected.Accepts(SettingReceiver, "theirs"), false)
 }
+
+func TestParseSigned_IgnoresWithdrawalThatNeedsSignature(t *testing.T) {
+	home := newSignedHome(t)
+	file := home.signed.file
+	file.Withdrawn = []string{SettingMode, SettingName}
+
+	signed := parseSigned(homefile.Marshal(file))
+	if signed == nil {
+		t.Fatal("the signed settings are rejected, want them accepted")
+	}
+	check.Equal(t, signed.file.Withdrawn, []string{SettingMode})
+	check.Equal(t, signed.Settings[SettingName], home.Config.Name)
+}
