@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestGiveTo_KeepsRecordSetting(t *testing.T) {
+func TestAssignTo_KeepsRecordSetting(t *testing.T) {
 	region := startRegionWithRules(t, asksLarge)
 	home := region.newContainer()
 	check.NoError(t, home.Configure(func(config *settings.Config) { config.Record = settings.RecordFull }))

@@ -29,7 +29,7 @@ func TestDowngradeLateDenial_RecordsDenialWithoutViolation(t *testing.T) {
 	}
 }
 
-func TestBreakerOpen_EndsAtClosingTime(t *testing.T) {
+func TestIsBreakerOpen_EndsAtClosingTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOutbox(t)
 		check.NoError(t, homefile.WriteJSON(o.breakerPath("bot"), time.Now().Add(time.Minute), false))

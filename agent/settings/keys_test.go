@@ -25,7 +25,7 @@ func TestAddAgent_ReportsDeletedHome(t *testing.T) {
 	check.ErrorIs(t, home.AddAgent("bot"), fs.ErrNotExist)
 }
 
-func TestChangeKeys_KeepsKeysAfterError(t *testing.T) {
+func TestSwitchKeys_KeepsKeysAfterError(t *testing.T) {
 	home := newUnsignedHome(t)
 	check.NoError(t, home.AddAgent("bot"))
 	blockPath(t, home.Path(DirKeys+"-eu"))

@@ -33,7 +33,7 @@ func TestOpenStandalone_RejectsOtherHomes(t *testing.T) {
 	}
 }
 
-func TestGiveTo_ReportsKeyThatCannotBeReplaced(t *testing.T) {
+func TestAssignTo_ReportsKeyThatCannotBeReplaced(t *testing.T) {
 	home := newUnsignedHome(t)
 	blockPath(t, home.KeyPath("bot"))
 	wantError(t, home.AssignTo(Standalone{AgentID: "bot", Key: pci.NewKeyFromSeed([32]byte{1}), URL: "http://eu"}), "bot.key")

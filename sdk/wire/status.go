@@ -156,10 +156,10 @@ type Expiry struct {
 
 // Kinds of a [DuplicateStatus].
 const (
-	TwinNode = "node" // two processes share a node key; First started earlier
-	// TwinRegion means that two generations of the region are accepting proofs. The first address belongs to the
-	// responding node.
-	TwinRegion = "region"
+	DuplicateNode = "node" // two processes share a node key; First started earlier
+	// DuplicateRegion means that two generations of the region are accepting proofs. The first address belongs to
+	// the responding node.
+	DuplicateRegion = "region"
 )
 
 // DuplicateStatus identifies a node or region that is running twice.

@@ -210,7 +210,7 @@ func (d *diagnosis) checkUpkeep() {
 func (d *diagnosis) checkTwins() {
 	for _, t := range d.Duplicates {
 		where := ", at " + t.First + " and at " + t.Second + " (last seen " + t.Seen + ")"
-		if t.Kind == wire.TwinRegion {
+		if t.Kind == wire.DuplicateRegion {
 			d.add("twin-region", wire.SeverityFault, "Region "+d.Region+" is running twice"+where,
 				"One of the two copies was recovered or restored. Both are accepting proofs, and neither "+
 					"receives the other’s.",
