@@ -343,7 +343,7 @@ var ErrNoConstitution = errors.New("the region shows its constitution only to it
 
 // ErrNoEffects indicates that a shell command is not sent to the region and the call does not declare its effects.
 var ErrNoEffects = errors.New("the call has a private command but no effects: send its input, declare its effects, " +
-	"or set Sender.Effects to shell.Effects from package sdk/go/localanalysis")
+	"or set Sender.Effects to localanalysis.Effects from package sdk/go/localanalysis")
 
 // WithEffects adds the result of [Sender.Effects] to a call that has no data.effects. Other payloads are returned
 // unchanged, leaving the region to derive the effects.

@@ -27,8 +27,10 @@ func NewInvitation(
 
 	// The invitee trusts whichever document the invitation names.
 	inv.Document = document.Digest()
-	if err := operator.Confirm(ctx, inv.Document); err != nil {
-		return nil, err
+	if operator.Confirm != nil {
+		if err := operator.Confirm(ctx, inv.Document); err != nil {
+			return nil, err
+		}
 	}
 
 	if status.VoterHistory != "" && !pci.DecodeHex(inv.History[:], status.VoterHistory) {

@@ -47,3 +47,13 @@ func TestNewInvitation_NamesOnlyConfirmedDocument(t *testing.T) {
 	_, err := invite(trusted.Next(fsmtest.Stricter).Document)
 	check.ErrorIs(t, err, errUntrusted)
 }
+
+func TestNewInvitation_TrustsNodeWithoutConfirm(t *testing.T) {
+	served := fsmtest.New(1, 1).Document
+	cfg := client.Config{URLs: []string{"http://node"}, HTTPClient: &http.Client{Transport: documentNode{served}}}
+	operator := &operate.Operator{Client: check.Must(client.New(cfg))}
+
+	inv, err := NewInvitation(t.Context(), operator, &wire.Status{}, grant.Reader, sampleInvitation().Addresses)
+	check.NoError(t, err)
+	check.Equal(t, inv.Document, served.Digest())
+}

@@ -4,6 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"path"
+	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -115,5 +118,12 @@ func TestEffectsIn_SeesProjectRootAndScripts(t *testing.T) {
 		if got, err := localanalysis.EffectsIn(dir, "Bash", input, nil, nil); !slices.Contains(got, want) {
 			t.Errorf("%s has the effects %v (%v), want %v among them", command, got, err, want)
 		}
+	}
+}
+
+func TestErrNoEffects_NamesEffectsFunction(t *testing.T) {
+	name := path.Base(runtime.FuncForPC(reflect.ValueOf(localanalysis.Effects).Pointer()).Name())
+	if message := client.ErrNoEffects.Error(); !strings.Contains(message, name) {
+		t.Errorf("got %q, want it to recommend %s", message, name)
 	}
 }

@@ -73,9 +73,12 @@ func checkDecision(report *certificate.BundleReport, want *Expected) error {
 		return errors.New("the region did not check the arguments: add the tool to `disclose` in the constitution")
 	case report.Approval != nil && report.Approval.Kind == outcome.ApprovalClick:
 		return errors.New("the call was approved with a click, which anybody with the agent's key can claim")
+	case age > want.MaxAge:
+		return fmt.Errorf("the call is %v old, and the maximum age is %v", age.Round(time.Second), want.MaxAge)
 	case age.Abs() > want.MaxAge:
 		// The limit applies in both directions. Otherwise a call dated in the future would stay valid for longer.
-		return fmt.Errorf("the call is %v old, and the maximum age is %v", age.Round(time.Second), want.MaxAge)
+		return fmt.Errorf("the call is dated %v in the future, which exceeds the maximum age of %v: "+
+			"check this machine's clock", age.Abs().Round(time.Second), want.MaxAge)
 	}
 	return nil
 }

@@ -382,6 +382,24 @@ func TestRequireProof_LimitsAgeInBothDirections(t *testing.T) {
 	}
 }
 
+func TestRequireProof_SaysWhetherCallIsOldOrFromFuture(t *testing.T) {
+	region := newRefundRegion(t, 4)
+	bundle := region.refundBundle(region.register("bot"), signedKey, nil)
+
+	for want, age := range map[string]time.Duration{
+		"is 1m0s old":                 time.Minute,
+		"is dated 1m0s in the future": -time.Minute,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			<-time.After(time.Until(time.UnixMilli(region.Now).Add(age))) // sets the virtual clock
+			err := region.requireRefund(bundle, `{"order":"A-1","amount":90}`, time.Second)
+			if !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want a refusal with %q", err, want)
+			}
+		})
+	}
+}
+
 func TestRequireProof_ComparesArgumentsDeeply(t *testing.T) {
 	region := newRefundRegion(t, 4)
 	input := map[string]any{"amount": 90, "orders": []any{"A-1"}, "tags": []any{}}
