@@ -7,9 +7,13 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/guard/leaderanalysis"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -73,6 +77,39 @@ func TestAudit_ReplaysAnalyses(t *testing.T) {
 	for range 2 {
 		s.wantInvalid(t, progress, "analysis does not match", analyzing)
 	}
+}
+
+// policyRecorder is an analyzer that records the ID of the policy under which each call is replayed.
+type policyRecorder struct{ ids []string }
+
+func (r *policyRecorder) Replay(
+	policy *constitution.Policy, _ pci.Value, _ []attachment.Attachment, _ int64, _ *outcome.Analysis,
+) (string, error) {
+	r.ids = append(r.ids, policy.ID)
+	return leaderanalysis.Confirmed, nil
+}
+
+func TestAudit_ReplaysEachAnalysisUnderItsOwnPolicy(t *testing.T) {
+	s := &nodeWithAttachments{fakeNode: newFakeNode(t, 1)}
+	s.recordHarmfulCall(t, "ada", true)
+	before := s.region.Machine.Policy().ID
+
+	// No certificate lies between the adoption and the second call, so the audit reads them in one batch.
+	s.region.Adopt(fsmtest.Stricter)
+	s.docs[hexDigest(s.region.Document())] = s.region.Document().Canonical()
+	s.recordHarmfulCall(t, "bob", true)
+	after := s.region.Machine.Policy().ID
+	if after == before {
+		t.Fatal("the adoption has not changed the policy")
+	}
+
+	recorder := &policyRecorder{}
+	cfg := s.config(store.NewMemory())
+	cfg.Source = s
+	cfg.Analyzer = recorder
+	_, err := audit.Run(t.Context(), cfg)
+	check.NoError(t, err)
+	check.Equal(t, recorder.ids, []string{before, after})
 }
 
 // nodeWithoutAttachments is a node that responds with a problem to each request for attachments.

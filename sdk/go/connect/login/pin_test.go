@@ -13,13 +13,18 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/histories"
@@ -261,4 +266,93 @@ func TestPin_StaysIfSuccessorCannotBeStored(t *testing.T) {
 	mine := newLoggedInContext(t, history.Trusted)
 	check.NoError(t, mine.writeFile(fileAdoptions, []byte("{\n")))
 	wantError(t, mine.Confirm(t.Context(), history, history.Last.Digest()), "is corrupt; log in again")
+}
+
+// genesisLedger is a ledger of region a whose only entry activates a federation document.
+type genesisLedger struct{ document *federation.Document }
+
+func (genesisLedger) Region() string                            { return "a" }
+func (genesisLedger) GenerationID() (string, error)             { return "", nil }
+func (genesisLedger) VoterChanges() ([]int64, error)            { return nil, nil }
+func (l genesisLedger) Document() (*federation.Document, error) { return l.document, nil }
+func (l genesisLedger) DocumentText([32]byte) ([]byte, error)   { return l.document.Canonical(), nil }
+func (l genesisLedger) Voters() ([]federation.Voter, error)     { return l.document.Regions[0].Voters, nil }
+
+func (l genesisLedger) NextDocument(from int64) (index int64, digest [32]byte, found bool, err error) {
+	return 0, l.document.Digest(), from == 0, nil
+}
+
+func (l genesisLedger) Entry(int64) (*entry.Entry, error) {
+	genesis := &entry.Entry{Kind: entry.KindGenesis}
+	genesis.Outcome.DocumentDigest = fmt.Sprintf("%x", l.document.Digest())
+	return genesis, nil
+}
+
+// startDocumentVoter starts the first voter of region a, which responds to every HTTP request with the served document.
+// It returns the voter's multiaddr.
+func startDocumentVoter(t *testing.T, fed *fsmtest.Federation, served *federation.Document) string {
+	t.Helper()
+	host := check.Must(p2p.NewHost(p2p.Config{Key: fed.Nodes["a"][0], Listen: []string{"/ip4/127.0.0.1/tcp/0"}}))
+	t.Cleanup(func() { _ = host.Close() })
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }})
+	check.NoError(t, access.SetDocument(fed.Document))
+
+	history := &discover.Source{
+		Read:   func(read func(discover.Ledger) error) error { return read(genesisLedger{fed.Document}) },
+		LogKey: func() (pci.Signer, error) { return fed.LogKeys["a"], nil },
+	}
+	peers := check.Must(p2p.NewPeerManager(host, access, p2p.PeerManagerConfig{Voters: history.Respond}))
+	t.Cleanup(func() { _ = peers.Close() })
+
+	listener := p2p.NewListener(host.ID())
+	streams := p2p.ServeStream(host, access, p2p.ProtocolHTTP, p2p.Limits{ConcurrentMax: 64, PerPeerMax: 64}, listener.Handle)
+	t.Cleanup(func() { _ = streams.Close() })
+	server := &httptest.Server{Listener: listener, Config: &http.Server{
+		ReadHeaderTimeout: check.Patience,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", wire.MediaJSON)
+			_, _ = w.Write(served.Canonical())
+		}),
+	}}
+	server.Start()
+	t.Cleanup(server.Close)
+
+	return fmt.Sprintf("%s/p2p/%s", host.Addrs()[0], host.ID())
+}
+
+func TestPin_AcceptsOnlyLaterRelatedDocumentWithGivenDigest(t *testing.T) {
+	check.E2E(t)
+	first := fsmtest.New(1, 1)
+	pinned := first.Next(fsmtest.Stricter)
+	later := pinned.Next(fsmtest.OpenRegistration).Document
+	substitute := pinned.Next(fsmtest.Unlimited).Document
+	unrelated := pinned.Next(func(d *federation.Document) { d.Name = "other" }).Document
+
+	for name, c := range map[string]struct {
+		requested, served *federation.Document
+		refusal           string
+	}{
+		"a later document":    {later, later, ""},
+		"an earlier document": {first.Document, first.Document, "already trusts version 2"},
+		"another federation":  {unrelated, unrelated, "does not belong to context"},
+		"another digest":      {later, substitute, "has sent a different document"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			voter := startDocumentVoter(t, pinned, c.served)
+			mine := check.Must(Store(t.TempDir()).Begin(readerRequest()))
+			profile := &connect.Profile{Region: "a", Document: pinned.Document, Addresses: []string{voter}}
+			check.NoError(t, mine.Finish(profile))
+
+			err := mine.Pin(t.Context(), c.requested.Digest(), "test")
+
+			want := pinned.Document
+			if c.refusal == "" {
+				check.NoError(t, err)
+				want = c.requested
+			} else {
+				wantError(t, err, c.refusal)
+			}
+			check.Equal(t, check.Must(mine.Document()).Digest(), want.Digest())
+		})
+	}
 }
