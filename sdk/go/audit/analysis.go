@@ -38,8 +38,8 @@ func (a *audit) replayAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 			continue
 		}
 
-		// The call was analyzed under another policy, so an earlier entry of this batch must activate that. Apply those
-		// entries first. If the call is the first entry, pass it on, and the state machine rejects it.
+		// If the call was analyzed under another policy, an earlier entry of this batch must activate that, so apply
+		// those entries first. If the call is the first entry, pass it on, and the state machine rejects it.
 		hasOtherRules := policy == nil || (entry.Analysis != nil && entry.Analysis.Policy != policy.ID)
 		if isCall(entry) && hasOtherRules {
 			return max(i, 1), nil

@@ -175,8 +175,8 @@ func Shorten(call *wire.Call) {
 	call.Arguments = format.Truncate(call.Arguments, listedArgumentsMax)
 }
 
-// withShortValues returns the JSON of an object in which each long value is replaced by a truncated string. If that is
-// still too long, a last field counts the omitted fields.
+// withShortValues returns the JSON of an object in which each long value is replaced by a truncated string. Once the
+// text exceeds half of listedArgumentsMax, it omits the remaining fields and adds one that counts them.
 func withShortValues(input pci.Value) string {
 	text := []byte{'{'}
 	fields := input.Fields()

@@ -151,7 +151,7 @@ func Words(call *wire.Call) (words []string) {
 		wire.ShortID(call.Request),
 	}
 
-	// In JSON, an escape sequence would become part of the next word.
+	// Decode the JSON before splitting it, or the n of an escaped line break would become part of the next word.
 	for _, encoded := range []string{call.Arguments, call.Context} {
 		if encoded == "" {
 			continue

@@ -143,7 +143,7 @@ func ReceiptOf(e *entry.Entry) *outcome.Receipt {
 	}
 }
 
-// addApproval adds the approval that an allowed call has used, or the request that another call waits for.
+// addApproval adds the approval that an allowed call has used, or the request of a call that was not allowed.
 func (r *Row) addApproval(e *entry.Entry) {
 	ruling := cmp.Or(e.Outcome.Ruling, &outcome.RuleDecision{})
 	r.RequestEntry = ruling.Request
@@ -251,8 +251,8 @@ func (r *Row) addSenderClaims(recorded *entry.Entry) {
 		r.Claimed = outcome.Time(claimed.UnixMilli()).String()
 	}
 
-	// Without a rule of the region, a rule on the agent's machine may have stopped the call. One may also hold the call
-	// together with the region's rules.
+	// The sender names the rule that matched on its own machine. Show it if that rule holds the call in addition to the
+	// region's rules, or if the call was not allowed although no rule of the region decided it.
 	isAlsoHeld := r.Verdict == outcome.Held && meta.Rule != r.Rule && !slices.Contains(r.OtherRules, meta.Rule)
 	if isAlsoHeld || (r.Verdict != outcome.Allowed && r.Rule == "") {
 		r.ClaimedRule = format.Truncate(meta.Rule, nameBytesMax)
@@ -264,7 +264,7 @@ func (r *Row) addSenderClaims(recorded *entry.Entry) {
 	r.Audit = meta.Audit
 	r.addModel(meta.Inference, recorded)
 
-	// The name of a model must not take the place of arguments.
+	// A model call shows the model's name as its command, but only if that hides no arguments.
 	if r.Arguments == "" && r.InputSum == nil {
 		r.Command = cmp.Or(r.Command, describe.ModelCommand(&r.Call))
 	}
@@ -304,7 +304,8 @@ func responseIn(model *wire.ModelMeta, e *entry.Entry) *wire.ModelResponse {
 	return model.ModelResponse
 }
 
-// MetaOf returns data.meta of a proof. It keeps a sender from passing off a tool call as a model call or an audit.
+// MetaOf returns data.meta of a proof. For a call, it clears the model and audit fields unless the tool is the
+// matching one, so that a sender cannot pass off a tool call as a model call or an audit.
 func MetaOf(e *entry.Entry) wire.CallMeta {
 	meta := wire.ReadCallMeta(e.Envelope.Payload.Data)
 	if !e.IsCall() {

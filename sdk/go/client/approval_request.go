@@ -177,9 +177,9 @@ type inboxCollector struct {
 // isFull reports whether more pages cannot change the result: the list is full, and a request has been omitted.
 func (p *inboxCollector) isFull() bool { return p.omitted && len(p.requests) >= p.countMax }
 
-// add verifies the requests of a page, and keeps those that fit in the list and in their agent's share of it. floods
-// reports whether the agent of the last request has exceeded its share.
-func (p *inboxCollector) add(page []wire.Request) (floods bool, _ error) {
+// add verifies the requests of a page, and keeps those that fit in the list and in their agent's share of it.
+// endsInFlood reports whether the agent of the last request has exceeded its share.
+func (p *inboxCollector) add(page []wire.Request) (endsInFlood bool, _ error) {
 	for i := range page {
 		if err := page[i].Verify(); err != nil {
 			return false, err
@@ -187,14 +187,14 @@ func (p *inboxCollector) add(page []wire.Request) (floods bool, _ error) {
 
 		agent := [2]string{page[i].Owner, page[i].Name}
 		p.countByAgent[agent]++
-		floods = p.countByAgent[agent] > max(p.countMax/inboxShares, 1)
-		if floods || len(p.requests) >= p.countMax {
+		endsInFlood = p.countByAgent[agent] > max(p.countMax/inboxShares, 1)
+		if endsInFlood || len(p.requests) >= p.countMax {
 			p.omitted = true
 		} else {
 			p.requests = append(p.requests, page[i])
 		}
 	}
-	return floods, nil
+	return endsInFlood, nil
 }
 
 // values returns the query parameters for the first page.

@@ -256,8 +256,8 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 		if i < len(results) {
 			result = results[i]
 		}
-		status, follows := c.statusInBatch(&link, result, neverNode, now)
-		settlements[i] = Settlement[T]{ID: link.ID, Status: status, Inherited: follows, ProofResult: result}
+		status, inherited := c.statusInBatch(&link, result, neverNode, now)
+		settlements[i] = Settlement[T]{ID: link.ID, Status: status, Inherited: inherited, ProofResult: result}
 
 		if status == Undecided {
 			neverNode[link.digest] = false
@@ -289,10 +289,10 @@ func (c *stepChain[T]) Settle(results []wire.ProofResult, now time.Time) []Settl
 
 // statusInBatch returns a link's status, given its own result and what happened to its parent in the same batch. It may
 // mark the chain as outdated. neverNode has the digest of every earlier link of the batch, with true if that link can
-// no longer be accepted. For follows, see [Settlement.Inherited].
+// no longer be accepted. For inherited, see [Settlement.Inherited].
 func (c *stepChain[T]) statusInBatch(
 	link *Link[T], result wire.ProofResult, neverNode map[string]bool, now time.Time,
-) (status StepStatus, follows bool) {
+) (status StepStatus, inherited bool) {
 	status = c.stepStatus(link, result, now)
 	if status == Recorded || status == Invalid {
 		return status, false

@@ -196,7 +196,8 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 		draft.StateHash = known.Document
 	}
 
-	// A session's first proof names the region, or else anybody could replay the session in another one.
+	// A transition opens its session if its state_hash is empty or the document's digest. Such a proof, like any other
+	// without a parent, names the region, or else anybody could replay it in another one.
 	opens := payload.Action == action.SessionTransition && cmp.Or(draft.StateHash, known.Document) == known.Document
 	if opens {
 		draft.StateHash = known.Document

@@ -169,8 +169,8 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	return "", nil
 }
 
-// Policy returns the policy_hash to sign, and the active constitution. A region withholds the constitution from
-// strangers; Policy then tries to prove one of [Config.Keys], and otherwise returns the hashes alone.
+// Policy returns the policy_hash to sign, and the active constitution. If the region withholds the constitution from
+// this client, Policy authenticates with each of [Config.Keys] in turn. If none has access, it returns only the hashes.
 func (c *Client) Policy(ctx context.Context) (*Policy, error) {
 	policy, err := c.readPolicy(ctx)
 	if err != nil || len(policy.Constitution) > 0 || c.cfg.Keys == nil {

@@ -21,8 +21,8 @@ import (
 // to collect their results.
 const RecorderBacklogMax = 4096
 
-// idleRoundsMax limits the consecutive requests that record no step although the region responds. A wrong clock causes
-// them.
+// idleRoundsMax limits the consecutive requests that record no step although the region responds, as happens if the
+// signer's clock is wrong.
 const idleRoundsMax = 4
 
 var errNoVerdict = errors.New("the region accepted the proof, but did not allow the call")
@@ -128,7 +128,7 @@ func (r *Recorder) newCall(act Action) (*step, error) {
 		return nil, fmt.Errorf("invalid tier %q: must be %s", act.Tier, budget.TierNames)
 	}
 
-	// The call that chooses the tier may be denied, and a later one then opens the session.
+	// Remember the tier, because this call may be denied, and a later one then opens the session.
 	r.tier = cmp.Or(r.tier, act.Tier)
 	return &step{action: act}, nil
 }
@@ -183,7 +183,7 @@ func (r *Recorder) Add(finished FinishedAction) error {
 		return fmt.Errorf("add %q: %w", finished.Tool, err)
 	}
 
-	// The call is signed later, when the caller may have reused these.
+	// Copy the input, slices and map, because the caller may modify them before the call is signed.
 	if finished.Input != nil {
 		finished.Input = p.Data.At("input")
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// linkBytesMax limits the response of a parent. A chain is part of a bundle, which has at most 512 KiB.
+// linkBytesMax limits the response to [Client.Link]. The chain in it is part of a bundle, which has at most 512 KiB.
 const linkBytesMax = 516 << 10
 
 // Tree returns the region's parent and up to limit children, starting after the given name. If limit is 0, the node's

@@ -69,7 +69,7 @@ func NewClient(ctx context.Context, opts ClientOptions) (*Client, error) {
 		return nil, err
 	}
 
-	// $BIZRA_TOKEN is for some URL, and this region must not get it.
+	// Do not send $BIZRA_TOKEN: it is meant for a node with a URL, which may be in another region.
 	region, err := instance.Conn.Client(client.Config{RetriesMax: opts.RetriesMax})
 	if err != nil {
 		return nil, errors.Join(err, instance.Close())

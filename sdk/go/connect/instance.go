@@ -76,7 +76,8 @@ func NewInstanceDir(codeOrFile string) (_ *InstanceDir, err error) {
 		return nil, err
 	}
 
-	// The guard's next start would take the directory for a user's home. A container may have no such home.
+	// The guard's next start would mistake this directory for a user's bizra home. Ignore the error, because a
+	// container may have no such home.
 	if home, _ := userhome.ForHook("guard"); dir.Path == home {
 		return nil, fmt.Errorf("%s points to a bizra home directory: choose a different directory", OutboxEnv)
 	}
@@ -176,6 +177,7 @@ func loadOrJoin(ctx context.Context, dir string, inv *Invitation) (*Profile, err
 		return nil, err
 	}
 
+	// A profile that is not valid JSON counts as missing. Joining again with the same key is safe.
 	path := filepath.Join(dir, fileProfile)
 	profile, err := LoadProfile(path)
 	_, isTorn := errors.AsType[*json.SyntaxError](err)

@@ -124,7 +124,8 @@ func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Fi
 			break
 		}
 
-		// Many pods may start at once. After other errors a person should not have to wait.
+		// Retry only if the voters are busy, as when many pods start at once. Report any other error immediately,
+		// because a user may be waiting.
 		shouldRetry := errors.Is(err, p2p.ErrBusy) && time.Now().Before(deadline)
 		if !shouldRetry || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil {
 			return nil, fmt.Errorf("%w: check that %s/%s is running and that its port is reachable: %w",

@@ -100,15 +100,15 @@ func (l *Lease) submitLeaseProof(
 		}
 	}()
 
-	// The voter supplies the document for the proof, because a holder whose lease has lapsed could not follow the
-	// changes.
+	// Ask the voter for the federation document that the proof must name. A holder whose lease has lapsed has no
+	// access, so it cannot have followed the document's changes.
 	request := p2p.AccessRequest{Document: true}
 	if l.Invitation != nil {
 		request.Known = p2p.Known{l.Invitation.Document}
 	}
 	before, err := requestAccess(ctx, l.Host, voter, request)
 
-	// The ledger forgets a lapsed holder when another one joins.
+	// Treat an unknown key as lapsed, because the ledger deletes a lapsed holder when another one joins.
 	if before.Status.Reason == grant.ReasonUnknown {
 		before.Status = p2p.AccessStatus{State: grant.Lapsed, Reason: grant.ReasonLapsed, Leased: true}
 		err = nil
@@ -204,7 +204,7 @@ func (r *renewer) renewBeforeRequest(ctx context.Context) error {
 	return err
 }
 
-// renewNow renews a lease that a voter has not recognized.
+// renewNow renews the lease even if that is not due. Call it after a voter has refused the key.
 func (r *renewer) renewNow(ctx context.Context) error {
 	r.renewedAtMillis.Store(0)
 	_, err := r.renewIfDue(ctx)

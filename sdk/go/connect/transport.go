@@ -21,7 +21,8 @@ type voterTransport struct {
 
 func newVoterTransport(h host.Host, region string, finder *discover.Finder) *voterTransport {
 	streams := p2p.NewHTTPTransport(h)
-	// A new stream needs no round trip, and a full voter closes the connections without streams first.
+	// Keep no idle streams. A new stream costs no round trip, and a voter at its connection limit first closes the
+	// connections that have no streams.
 	streams.DisableKeepAlives = true
 	return &voterTransport{region: region, finder: finder, streams: streams}
 }
@@ -34,7 +35,7 @@ func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error
 		return nil, &NoVoterError{err}
 	}
 
-	// The service reads these while its user does nothing.
+	// A workstation's background service polls these routes while its user is idle, so they do not count as activity.
 	isBackgroundPoll := request.URL.Path == "/v1/policy" || request.URL.Path == "/v1/spending"
 	done := t.finder.Use(voter, !isBackgroundPoll)
 

@@ -104,7 +104,7 @@ func (o *Operator) NewToken(name string, role grant.Role, lifetime time.Duration
 		ValidMillis: lifetime.Milliseconds(),
 	}
 	if role == grant.Operator {
-		item.Operator = o.Key.Public() // it ends with this operator, even if another one submits it
+		item.Operator = o.Key.Public() // the token belongs to this operator, even if another one submits the item
 	}
 	return token, item
 }

@@ -94,8 +94,8 @@ func parseCallIDPrefix(id string) (digits string, valid bool) {
 	return digits, len(digits) >= wire.ShortIDDigits && strings.Trim(digits, "0123456789abcdef") == ""
 }
 
-// Find is like [FindPendingCall] but searches all calls that the user can read, including rejected calls and calls that
-// require a different key.
+// Find is like [FindPendingCall] but searches the region's calls, including rejected ones. Without a [Workstation], it
+// also searches the calls that require a different key, as far as the user can read them.
 func (a *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 	digits, valid := parseCallIDPrefix(id)
 	if !valid {
@@ -115,14 +115,14 @@ func (a *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 func (a *Approver) listCalls(ctx context.Context, digits string, withOthers bool, countMax int) (PendingCalls, error) {
 	list, err := a.readInbox(ctx, client.InboxQuery{Approver: a.Public, Call: digits}, countMax)
 
-	// Only a complete list of the person's calls tells which ones are for others.
+	// A call needs another key if it is missing from the user's own list, so that list must be complete.
 	hasAllOwn := err == nil && !list.More
 	if hasAllOwn && withOthers && a.Public != nil {
 		var others PendingCalls
 		others, err = a.readInbox(ctx, client.InboxQuery{Call: digits}, countMax)
 		list.addCallsForOthers(others)
 
-		// An approver's token reads no other calls.
+		// An approver's token may not read the calls of others, which is not an error.
 		if isAccessDenied(err) {
 			err = nil
 		}
@@ -159,7 +159,7 @@ func (l *PendingCalls) addLocalCalls(ctx context.Context, workstation Workstatio
 		return
 	}
 
-	// A call that is missing from an incomplete list may still be the person's.
+	// The list is incomplete, so the user may be able to approve a local call that is missing from it.
 	listed := len(l.Calls)
 	l.Calls = workstation.Complete(ctx, l.Calls, digits, localAdditionsMax)
 	for i := listed; i < len(l.Calls); i++ {
@@ -398,8 +398,8 @@ func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, errs error) {
 	return PendingCalls{Calls: merged, More: more}, errs
 }
 
-// FindLocal returns a pending or approved call of this machine by its ID, with or without the entry. Unlike a decision,
-// a withdrawal signs no arguments, and must work while the region does not respond.
+// FindLocal returns a pending or approved call of this machine, in order to withdraw it. Unlike [Approvers.Find], it
+// ignores the entry index in the ID, because a withdrawal signs no arguments and must work while the region is down.
 func (all Approvers) FindLocal(ctx context.Context, id string) (*Approver, *PendingCall, bool) {
 	for _, approver := range all {
 		list, _ := approver.Pending(ctx, id, ListCallsMax) // it has the local calls even after an error

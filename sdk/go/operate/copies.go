@@ -215,7 +215,7 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 		delete(s.found, named)
 	}
 
-	// The conversationDigests of conversations come last, so that an interrupted erasure can find the rest again.
+	// The attachments that name conversations come last, so that an interrupted erasure can find the rest again.
 	var digests, conversationDigests []string
 	for _, digest := range slices.Sorted(maps.Keys(s.found)) {
 		if s.conversationDigests[digest] {
@@ -366,6 +366,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		s.matchers[identityOf(call)] = matcher
 	}
 
+	// A call that needed approval may have earlier attempts anywhere in the ledger.
 	s.isOpenEnded = s.isOpenEnded || call.Verdict == outcome.Held || call.RequestEntry != 0
 	matcher.conversations[call.Conversation] = true
 	if call.ArgumentsState == "" {
@@ -394,6 +395,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		matcher.approvedRequests[call.RequestEntry] = true
 	}
 
+	// Retries and repeats share the digest of their input.
 	switch {
 	case call.InputDigest == "":
 	case hasIdempotencyKey(call):
@@ -465,8 +467,8 @@ func (s *copySearch) addCallAttachments(ctx context.Context, call *wire.Call) er
 	return s.addEntryAttachments(ctx, entries...)
 }
 
-// addPendingRequest adds the SHA-256 of a call's request. Voters drop the reason of a later decision only if an erasure
-// has named that.
+// addPendingRequest adds the SHA-256 of a pending call's request. If the request is decided later, voters discard the
+// decision's reason only if an erasure has named this digest.
 func (s *copySearch) addPendingRequest(ctx context.Context, call *wire.Call) error {
 	index := strconv.FormatInt(*call.Entry, 10)
 	recorded, err := s.region.Entry(ctx, index, "")
@@ -474,8 +476,8 @@ func (s *copySearch) addPendingRequest(ctx context.Context, call *wire.Call) err
 		return err
 	}
 
-	// The request for a memory is a hash of its fields. In any other, an agent can sign the digest of someone else's
-	// attachment, so it must have sent the text too.
+	// A memory's request is a hash of its fields, and has no attachment. Any other request counts only if the agent
+	// sent its text, because an agent can sign the digest of someone else's attachment.
 	attachments, err := s.region.Attachments(ctx, index, "")
 	isRequest := func(attached attachment.Attachment) bool { return fmt.Sprintf("%x", attached.Sum()) == call.Request }
 	if recorded.Action == action.MemoryStore || slices.ContainsFunc(attachments, isRequest) {

@@ -25,7 +25,7 @@ func AwaitInvitees(
 			return err
 		}
 
-		// An invitation for one use passes its name on to its invitee.
+		// Once a single-use invitation is redeemed, its name refers to the invitee's grant.
 		if current.Via == invitation.Key {
 			return onJoin(current)
 		}
@@ -33,7 +33,7 @@ func AwaitInvitees(
 			return fmt.Errorf("invitation %s is no longer valid, and its name has been reused", invitation.Name)
 		}
 
-		// The whole list may be long, so it is read only if there is news.
+		// The whole list may be long, so it is read only if somebody new has joined.
 		if current.Uses > int64(len(seen)) {
 			if err := reportNewInvitees(ctx, c, invitation.Key, seen, onJoin); err != nil {
 				return err

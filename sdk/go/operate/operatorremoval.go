@@ -9,7 +9,7 @@ import (
 // RemovalEffect describes how removing operators affects a grant.
 type RemovalEffect int
 
-// Fate values, in increasing order of severity.
+// RemovalEffect values, in increasing order of severity.
 const (
 	Unaffected RemovalEffect = iota // the grant is already inactive or does not involve the removed operators
 	Kept                            // the grant is transferred to the successor
@@ -27,22 +27,23 @@ func RemovalEffectOf(g *wire.Grant, removals []entry.Removal) RemovalEffect {
 	isActiveCredential := state == grant.Active && g.Kind != string(grant.KindInvitation)
 	isOperatorLogin := isActiveCredential && g.Role == string(grant.Operator)
 
-	fate := Unaffected
+	// The operators who issued the grant, accepted it, and set its teams all count. The most severe effect wins.
+	result := Unaffected
 	for _, issuer := range []*wire.Issuer{{Operator: g.Operator, Entry: g.Issued}, g.AcceptedBy, g.TeamsBy} {
 		for _, removal := range removals {
 			switch {
 			case issuer == nil || issuer.Operator != removal.Operator.String():
 			case removal.KeepsEntry(issuer.Entry) && !isOperatorLogin:
-				fate = max(fate, Kept)
+				result = max(result, Kept)
 			default:
-				fate = Revoked
+				result = Revoked
 			}
 		}
 	}
 
 	isVoterOrRegion := isActiveCredential && (g.Role == string(grant.Voter) || g.Role == string(grant.Region))
-	if fate == Revoked && isVoterOrRegion {
+	if result == Revoked && isVoterOrRegion {
 		return Outlives
 	}
-	return fate
+	return result
 }

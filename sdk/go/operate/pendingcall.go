@@ -99,7 +99,7 @@ func (c *PendingCall) parseDetails() error {
 		return err
 	}
 
-	// This parser refuses a name that occurs twice. The person could otherwise read one amount and sign another.
+	// This parser refuses a name that occurs twice. The user could otherwise read one amount and sign another.
 	text := cmp.Or(string(details.Args), "{}")
 	input, inputErr := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax})
 	text = cmp.Or(string(details.Context), "{}")
@@ -172,7 +172,8 @@ func (c *PendingCall) Needs() string {
 	return cmp.Or(strings.Join(signers, " and "), "an operator or an approver for "+c.Owner)
 }
 
-// Counted returns the amounts that the region would count against its limits. An honest agent reports its arguments.
+// Counted returns the amounts that the region would count against its limits. If the region did not receive the
+// input, they are only the agent's claim, and may differ from the arguments.
 func (c *PendingCall) Counted() (all []Argument) {
 	for _, name := range slices.Sorted(maps.Keys(c.Amounts)) {
 		all = append(all, Argument{Name: name, Text: effect.FormatAmount(c.Amounts[name])})

@@ -75,7 +75,8 @@ func latestReadmission(
 ) (latest *Readmission) {
 	for _, doc := range documents {
 		region, listed := doc.Region(attested.Region())
-		// Skip a document that records no readmission of the region, or one that kept the entry.
+		// Skip a document in which the region continues no earlier ledger, or kept the entry. Keeps is zero both
+		// without a readmission and after one that started a new ledger.
 		if !listed || region.Keeps.Entries == 0 || index < region.Keeps.Entries {
 			continue
 		}

@@ -16,7 +16,7 @@ import (
 var ErrNoAgent = errors.New("cannot sign proofs")
 
 // Agent returns the agent that signs proofs for this login. It uses the login key, so it is revoked along with the
-// login. For a reader, Agent returns [ErrNoAgent].
+// login. For any role but agent and operator, it returns [ErrNoAgent].
 func (c *Context) Agent() (key *pci.PrivateKey, id string, err error) {
 	if key, err = c.LoginKey(); err != nil {
 		return nil, "", err

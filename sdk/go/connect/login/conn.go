@@ -10,7 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// upkeepTimeout limits what a context does besides the user's command, which must also work without a quorum.
+// upkeepTimeout limits the time spent on fetching new federation documents, so that a command still ends promptly if
+// the region has no quorum.
 const upkeepTimeout = 5 * time.Second
 
 // Conn is a context's connection to its region. Closing it also pins the region's new federation documents.
@@ -44,8 +45,8 @@ func (c *Context) explainRefusal(refusal *connect.RefusedError) string {
 		c.Name, refusal.Message)
 }
 
-// Close fetches changes made while the command ran, because the next command may be offline or find that the first
-// voter is gone. It never releases a lease, which other commands may be using.
+// Close pins any new federation documents and closes the connection. It does so now because the next command may be
+// offline or find that the first voter is gone. It never releases a lease, which other commands may be using.
 func (c *Conn) Close() (err error) {
 	if c.Responsive() {
 		ctx, cancel := context.WithTimeout(context.Background(), upkeepTimeout)

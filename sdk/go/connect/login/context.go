@@ -67,7 +67,7 @@ func (c *Context) Abandon() error {
 	if _, err := os.Lstat(c.Path(fileDocument)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return c.store.removeUnchecked(c.Name) // no region has its recovery key
+	return c.store.removeUnchecked(c.Name) // a recovery key in it is not in use by any region
 }
 
 // load reads the context's record and, unless the context is pending, its profile.

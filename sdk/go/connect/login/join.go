@@ -31,6 +31,7 @@ func (c *Context) Join(ctx context.Context, inv *connect.Invitation, user User) 
 		return err
 	}
 
+	// Delete the pending context if the region has refused its keys, or cannot have recorded them.
 	unknownToRegion := c.isNew && !errors.Is(err, connect.ErrUndecided)
 	if unknownToRegion || errors.Is(err, connect.ErrRefused) {
 		return errors.Join(err, c.Abandon())
@@ -65,7 +66,7 @@ func (c *Context) redeemInvitation(ctx context.Context, inv *connect.Invitation,
 		opts.Keys = map[grant.Purpose]pci.Signer{purpose: second}
 	}
 
-	// An old invitation must not take a finished context back to what the invitation knew.
+	// A finished context keeps its profile and pin. The invitation may be old, and would roll them back.
 	if !c.Pending() {
 		if _, err := connect.Join(ctx, inv, opts); err != nil {
 			return err
@@ -149,7 +150,8 @@ func (c *Context) Move(ctx context.Context, addresses []string, version string) 
 		return err
 	}
 
-	// Only a restore begins another generation. Otherwise the pin keeps following the signatures of the regions.
+	// Reset the pin only if the region was restored. Otherwise it must keep advancing through the light client, which
+	// checks the regions' signatures.
 	pinned, err := c.Document()
 	if err != nil {
 		return err

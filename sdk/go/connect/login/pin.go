@@ -80,7 +80,7 @@ func (c *Context) Pin(ctx context.Context, digest [32]byte, version string) erro
 	return c.withLock(func() error { return c.Finish(profile) })
 }
 
-// fetchDocument returns the region's federation document with a digest.
+// fetchDocument downloads the federation document with the given digest from a voter, and checks that it matches.
 func fetchDocument(
 	ctx context.Context, profile *connect.Profile, digest [32]byte, version string,
 ) (*federation.Document, error) {
@@ -131,8 +131,8 @@ func (c *Context) hasPinned(digest [32]byte) bool {
 	return err == nil && pinned.Digest() == digest
 }
 
-// followDocuments pins the successors of the pinned document that the light client verifies. The word of the region's
-// voters and operators is not enough, because a verifier relies on a quorum of the regions.
+// followDocuments pins the successors of the pinned document that the light client verifies. Signatures of this
+// region's voters and operators are not enough, because a verifier relies on a quorum of the regions.
 func (c *Context) followDocuments(ctx context.Context, region certificate.Source) error {
 	stored, err := c.readAdoptions()
 	if err != nil {

@@ -55,6 +55,7 @@ func DefaultStore() (Store, error) {
 	return Store(filepath.Join(dir, DirName)), err
 }
 
+// path returns the path of a context or a file in the store. Each "/" in the name becomes "+".
 func (s Store) path(name string) string {
 	return filepath.Join(string(s), strings.ReplaceAll(name, "/", "+"))
 }
@@ -225,8 +226,8 @@ func (s Store) Begin(req Request) (*Context, error) {
 			name, None)
 	}
 
-	origin := hashInvitation(req.Invitation)
-	if c, err := s.resume(name, origin); !errors.Is(err, ErrNotFound) {
+	invitationHash := hashInvitation(req.Invitation)
+	if c, err := s.resume(name, invitationHash); !errors.Is(err, ErrNotFound) {
 		return c, err
 	}
 
@@ -235,11 +236,11 @@ func (s Store) Begin(req Request) (*Context, error) {
 		Federation:     req.Federation,
 		Region:         req.Region,
 		Role:           req.Role,
-		InvitationHash: origin,
+		InvitationHash: invitationHash,
 	}}
 	err := c.create(req)
 	if errors.Is(err, fs.ErrExist) { // another process was faster
-		return s.resume(name, origin)
+		return s.resume(name, invitationHash)
 	}
 	if err != nil {
 		return nil, err
@@ -248,9 +249,9 @@ func (s Store) Begin(req Request) (*Context, error) {
 }
 
 // resume opens an existing context. It returns [ErrExists] if that was created with another invitation.
-func (s Store) resume(name, origin string) (*Context, error) {
+func (s Store) resume(name, invitationHash string) (*Context, error) {
 	c, err := s.Open(name)
-	if err == nil && c.InvitationHash != origin {
+	if err == nil && c.InvitationHash != invitationHash {
 		return nil, fmt.Errorf("context %s %w: choose a different name with --context NAME. "+
 			"If you no longer need the old login and its keys, delete them with `bizra login --remove %[1]s`",
 			name, ErrExists)
