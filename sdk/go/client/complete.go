@@ -196,7 +196,8 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 		draft.StateHash = known.Document
 	}
 
-	// A session's first proof names the region, or else anybody could replay the session in another one.
+	// A transition opens its session if its state_hash is empty or the document's digest. Such a proof, like any other
+	// without a parent, names the region, or else anybody could replay it in another one.
 	opens := payload.Action == action.SessionTransition && cmp.Or(draft.StateHash, known.Document) == known.Document
 	if opens {
 		draft.StateHash = known.Document
@@ -343,7 +344,7 @@ var ErrNoConstitution = errors.New("the region shows its constitution only to it
 
 // ErrNoEffects indicates that a shell command is not sent to the region and the call does not declare its effects.
 var ErrNoEffects = errors.New("the call has a private command but no effects: send its input, declare its effects, " +
-	"or set Sender.Effects to shell.Effects from package sdk/go/localanalysis")
+	"or set Sender.Effects to localanalysis.Effects from package sdk/go/localanalysis")
 
 // WithEffects adds the result of [Sender.Effects] to a call that has no data.effects. Other payloads are returned
 // unchanged, leaving the region to derive the effects.
