@@ -3,14 +3,13 @@ package check
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"reflect"
 	"strconv"
 	"testing"
 	"time"
-
-	"github.com/google/go-cmp/cmp"
 )
 
 const pollInterval = 5 * time.Millisecond
@@ -43,14 +42,33 @@ func NoError(t testing.TB, errs ...error) {
 	}
 }
 
-// Equal marks the test as failed, and prints the difference, unless the values are deeply equal. It also compares
-// unexported fields. A nil slice or map differs from an empty one.
+// Equal marks the test as failed, and prints the fields and elements that differ, unless the values are deeply equal.
+// A nil slice or map differs from an empty one. Use their Equal method for times.
 func Equal[T any](t testing.TB, got, want T) {
 	t.Helper()
-	allFields := cmp.Exporter(func(reflect.Type) bool { return true })
-	if diff := cmp.Diff(want, got, allFields); diff != "" {
-		t.Errorf("unexpected value (-want +got):\n%s", diff)
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("unexpected value:%s", describeDifference("", reflect.ValueOf(&got), reflect.ValueOf(&want)))
 	}
+}
+
+// describeDifference returns one line for each part of a value that differs. It stands in for go-cmp, which users of
+// the Go SDK would have to download, because the SDK's tests import this package.
+func describeDifference(path string, got, want reflect.Value) (lines string) {
+	switch kind := got.Kind(); {
+	case kind == reflect.Pointer && !got.IsNil() && !want.IsNil():
+		return describeDifference(path, got.Elem(), want.Elem())
+	case kind == reflect.Struct:
+		for i := range got.NumField() {
+			lines += describeDifference(path+"."+got.Type().Field(i).Name, got.Field(i), want.Field(i))
+		}
+	case kind == reflect.Slice && got.Len() > 0 && got.Len() == want.Len():
+		for i := range got.Len() {
+			lines += describeDifference(fmt.Sprintf("%s[%d]", path, i), got.Index(i), want.Index(i))
+		}
+	case fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", want):
+		lines = fmt.Sprintf("\ngot%s = %#v, want %#v", path, got, want)
+	}
+	return lines
 }
 
 // Must returns value, or panics with err. It is for setup that cannot fail, where an expression is needed.
