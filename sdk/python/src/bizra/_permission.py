@@ -21,7 +21,8 @@ def check_decision(entry: Object, call: Call, approval: Approval | None, max_age
     need(not is_click, "the call was approved with a click, which anybody with the agent's key can claim")
 
     age = time.time() - (entry["time"] - entry.get("ahead", 0)) / 1000
-    need(abs(age) <= max_age, f"the call is {age:.0f} s old, and the maximum age is {max_age} s")
+    need(age >= -max_age, f"the call is dated {-age:.0f} s in the future, and the maximum age is {max_age} s: check the clock")
+    need(age <= max_age, f"the call is {age:.0f} s old, and the maximum age is {max_age} s")
 
 
 def check_sender(entry: Object, region: str, agent: str) -> None:

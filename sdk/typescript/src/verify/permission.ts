@@ -29,7 +29,8 @@ export function checkPermission(proved: Proved, expected: Expected): string {
   need(proved.approval?.kind !== "click", "the call was approved with a click, which anybody with the agent's key can claim");
 
   const age = Date.now() - (entry.time - (entry.ahead ?? 0));
-  need(Math.abs(age) <= expected.maxAge, `the call is ${age} ms old, and the maximum age is ${expected.maxAge} ms`);
+  need(age >= -expected.maxAge, `the call is dated ${-age} ms in the future, and the maximum age is ${expected.maxAge} ms: check the clock`);
+  need(age <= expected.maxAge, `the call is ${age} ms old, and the maximum age is ${expected.maxAge} ms`);
 
   need(proved.region === expected.region, `the call is from region ${quote(proved.region)}, not ${quote(expected.region)}`);
   const name = entry.outcome.agent?.name;
