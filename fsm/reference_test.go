@@ -85,7 +85,7 @@ func workedExample(t *testing.T) []example {
 			"The session's head after entry 2, which is the digest of that proof, and after entry 3 (a transition to active):",
 			nodes,
 		},
-		{"The body of the seal over these four entries:", string(unsigned.Body())},
+		{"The body of the checkpoint over these four entries:", string(unsigned.Body())},
 	}
 }
 

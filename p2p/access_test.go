@@ -119,7 +119,7 @@ func TestAccess_EveryRoleAndProtocol(t *testing.T) {
 				}
 
 				err := a.Allow(id, proto)
-				allowed := slices.Contains(strings.Fields(want.allow+" found recover readmission"), short)
+				allowed := slices.Contains(strings.Fields(want.allow+" bootstrap recover readmission"), short)
 				if allowed != (err == nil) {
 					t.Errorf("%s speaking %s: %v, want allowed = %v", name, short, err, allowed)
 				} else if err != nil && (!errors.Is(err, ErrRefused) || !errors.Is(err, reason)) {

@@ -77,7 +77,7 @@ groups:
             / sum by (region) (rate(bizra_http_proofs_total[10m])) < 0.99
           and sum by (region) (increase(bizra_http_proofs_total{code="UNDECIDED"}[10m])) > 10
           unless on (region) last_over_time(
-            ALERTS{alertname="BizraFault", alertstate="firing", code=~"no-leader|leader-unheard|disk-full|entries-lost"}[10m])
+            ALERTS{alertname="BizraFault", alertstate="firing", code=~"no-leader|leader-unreachable|disk-full|entries-lost"}[10m])
         for: 5m
         labels: {severity: critical}
         annotations:

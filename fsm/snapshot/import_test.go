@@ -72,7 +72,7 @@ func TestImport_CoversEveryTable(t *testing.T) {
 	const (
 		inTheFile       = "State keyRecord keyText"
 		derived         = "keySession keyActivity keyRow keyStep keyReference keyEpoch"
-		ofItsCheckpoint = "keySeal keyFirstSeal keyCertified keyCertificate keyMeta keyImport"
+		ofItsCheckpoint = "keyCheckpoint keyFirstCheckpoint keyCertified keyCertificate keyMeta keyImport"
 		emptyAtIt       = "keyDirty keyVerified"
 		onlyVoters      = "keyWithheld keyLock keyHandover keyEvidence keyConfirmed"
 	)

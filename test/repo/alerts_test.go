@@ -99,7 +99,7 @@ func TestAlerts_LakeAlertNamesExistingMetrics(t *testing.T) {
 
 // TestAlerts_EveryFindingHasRunbook: the alerts for findings all link to one table, which lists the codes.
 func TestAlerts_EveryFindingHasRunbook(t *testing.T) {
-	literalOrConstant := regexp.MustCompile(`(?:\.add\(|\.guess\(|\bcode[A-Z]\w* += )"([a-z-]+)"`)
+	literalOrConstant := regexp.MustCompile(`(?:\.add\(|\.addUncertain\(|\bcode[A-Z]\w* += )"([a-z-]+)"`)
 	var codes []string
 	for _, name := range files(t, repository, `^node/internal/status/.*\.go$`) {
 		for _, match := range literalOrConstant.FindAllStringSubmatch(read(t, repository, name), -1) {

@@ -102,7 +102,7 @@ func (d *diagnosis) checkReadiness() {
 			"Stop the node. If the data is lost, replace the node. For a voter, run `bizra invite "+
 				"voter --replace "+d.Node+"`.")
 	case leaderless && d.hasResponsiveMajority():
-		d.addUncertain("leader-unheard", wire.SeverityFault, d.Node+" cannot reach a leader",
+		d.addUncertain("leader-unreachable", wire.SeverityFault, d.Node+" cannot reach a leader",
 			"A majority of voters are running, so the region may be working without this node. "+reason,
 			"Wait for an election. If the problem persists, check the node’s connection to the leader.")
 	case leaderless:
@@ -211,7 +211,7 @@ func (d *diagnosis) checkTwins() {
 	for _, t := range d.Duplicates {
 		where := ", at " + t.First + " and at " + t.Second + " (last seen " + t.Seen + ")"
 		if t.Kind == wire.DuplicateRegion {
-			d.add("twin-region", wire.SeverityFault, "Region "+d.Region+" is running twice"+where,
+			d.add("duplicate-region", wire.SeverityFault, "Region "+d.Region+" is running twice"+where,
 				"One of the two copies was recovered or restored. Both are accepting proofs, and neither "+
 					"receives the other’s.",
 				"Stop the copy that should not be running. Run restore drills only where the live region "+
@@ -219,7 +219,7 @@ func (d *diagnosis) checkTwins() {
 			continue
 		}
 
-		d.add("twin-node", wire.SeverityFault, "Two processes are using the key of "+t.Name+where,
+		d.add("duplicate-node", wire.SeverityFault, "Two processes are using the key of "+t.Name+where,
 			"One of them is running from a copy of the data directory. The voters tell the second process to stop "+
 				"because it started later.",
 			"Stop the copy and delete its data directory. If no one made a copy, the key has been stolen: "+

@@ -305,7 +305,7 @@ func TestDiagnose_ReportsProblemWithAdvice(t *testing.T) {
 	}{
 		{wire.Status{Expiries: expiry("2026-03-02T12:00:00Z")}, "fault expired", "--tls-cert"},
 		{wire.Status{Expiries: expiry("2026-03-04T12:00:00Z")}, "notice expires", "2026-03-04"},
-		{wire.Status{Duplicates: []wire.DuplicateStatus{{Kind: wire.DuplicateRegion}}}, "fault twin-region", "Region a is running twice"},
+		{wire.Status{Duplicates: []wire.DuplicateStatus{{Kind: wire.DuplicateRegion}}}, "fault duplicate-region", "Region a is running twice"},
 		{wire.Status{Disk: &wire.DiskStatus{Low: true, FreeBytes: 1, MinBytes: 2}}, "fault disk-full", "left, so the node accepts only"},
 		{
 			wire.Status{Disk: &wire.DiskStatus{FreeBytes: 1 << 30}, SetAside: []wire.SetAside{{Region: "b", Stores: 1, Bytes: 1 << 30}}},
