@@ -127,6 +127,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		{"5c20fda21", 3},
 		{"4a7e5a557", 4},
 		{"1ea365202", 5},
+		{"b7dd217e5", 6},
 	}
 
 	for i := 1; i < len(history); i++ {
