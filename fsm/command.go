@@ -140,8 +140,8 @@ func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
 	})
 }
 
-// EncodeSeal returns the command that makes each voter record a seal: an unsigned checkpoint of the ledger and the
-// state. It has no content, because every voter computes the seal itself.
+// EncodeSeal returns the command that makes each voter record a checkpoint. It has no content, because every voter
+// computes the checkpoint itself.
 func EncodeSeal() []byte { return encodeCommand(command{Kind: kindSeal}) }
 
 // decodeCommand decodes [Command.Data]. It returns [ErrStop] if the command is malformed, too large, or of an unknown

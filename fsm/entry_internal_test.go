@@ -55,7 +55,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 	id := strings.Repeat("é", pci.AgentIDBytesMax/2) // an id has no control characters, so this has the longest escape
 	rule := "region/" + ascii(constitution.NameBytesMax)
 	out.Reason, out.Head, out.Record, out.Session = ascii(64), ascii(64), ascii(64), ascii(session.IDBytesMax)
-	out.AuditRules = slices.Repeat([]string{rule}, 2*constitution.TrialsMax)
+	out.AuditRules = slices.Repeat([]string{rule}, 2*constitution.AuditRulesMax)
 	out.Unlicensed.Owner = id
 	out.Agent.Owner, out.Agent.Name = id, id
 	out.Ruling.Conflict = rule

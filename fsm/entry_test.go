@@ -65,7 +65,7 @@ func TestEntry_HoldsLargestAndDeepestEnvelopes(t *testing.T) {
 func TestEntry_LargestCanBeParsed(t *testing.T) {
 	var trials string
 	for i := range 32 {
-		trials += fmt.Sprintf("- {name: %s%02d, deny: {tool: refund}, trial: true}\n", strings.Repeat("t", 62), i)
+		trials += fmt.Sprintf("- {name: %s%02d, deny: {tool: refund}, audit: true}\n", strings.Repeat("t", 62), i)
 	}
 	asks := "- {name: " + strings.Repeat("a", 64) + ", ask: {does: run}, above: {limit: 1, per: day, sum: amount}}\n"
 	r := fsmrig.NewAccessRig(t, fsmrig.WithRules(trials+asks))

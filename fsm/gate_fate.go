@@ -167,7 +167,7 @@ func unapprovableReason(decision *fate.Decision) string {
 
 // StepDecision is the FATE gate's decision about a transition.
 type StepDecision struct {
-	outcome.Details        // only Verdict, Added, Ruling, Trials, Targets and Fate, and only for a tool call
+	outcome.Details        // only Verdict, Added, Ruling, AuditRules, Targets and Fate, and only for a tool call
 	Reason          string // why the gate denies the transition; "" if it passes
 	Message         string // Reason as a sentence
 }

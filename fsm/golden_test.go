@@ -329,7 +329,7 @@ func (g *goldenLog) submitOperatorAction() {
 	case 10:
 		g.submit(g.operator.Sign(action.AgentReset, fsmrig.RegionData("agent_id", pick(g, g.agents[:2]).AgentID), ""))
 	case 9:
-		const rule = `- {name: few, deny: {does: run, who: "team:t"}, above: {limit: 1, per: hour}, trial: %t}`
+		const rule = `- {name: few, deny: {does: run, who: "team:t"}, above: {limit: 1, per: hour}, audit: %t}`
 		g.submit(g.operator.Sign(action.RegionRules, g.r.RegionRulesData(fmt.Sprintf(rule, g.intN(2) == 0)), ""))
 	case 0:
 		g.registerAgent()

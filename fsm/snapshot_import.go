@@ -79,8 +79,8 @@ func newImport(st store.Store) *Import {
 }
 
 // BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state hash in
-// certificate. The caller must have verified the certificate. Its checkpoint is stored under the number sealNumber,
-// which is local to each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
+// certificate. The caller must have verified the certificate. Its checkpoint is stored under checkpointNumber, which is
+// local to each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
 func BeginImport(
 	ctx context.Context, st store.Store, cfg Config,
 	certificate []byte, checkpointNumber int64, records iter.Seq2[SnapshotRecord, error],

@@ -19,7 +19,7 @@ func (m *Machine) setVerdict(eval *evaluation) {
 	isTransition := eval.act.name == action.SessionTransition
 	isToolCall := isTransition && (eval.act.isCall() || eval.act.call.IsDescribed())
 
-	// Storing a memory counts as a call only if a rule matches it, even one in audit mode (Trials).
+	// Storing a memory counts as a call only if a rule matches it, even one in audit mode.
 	isRuledMemory := eval.act.name == action.MemoryStore && (out.Ruling != nil || len(out.AuditRules) > 0)
 	if !isToolCall && !isRuledMemory {
 		return

@@ -371,8 +371,8 @@ func (v *View) CheckpointCovering(size int64) (int64, error) {
 	return number, err
 }
 
-// findCheckpointNumber returns the number of the first checkpoint that covers at least size entries, or sealCount if
-// there is none. It returns [merkle.ErrPruned] if an earlier checkpoint that was deleted may also have matched.
+// findCheckpointNumber returns the number of the first checkpoint that covers at least size entries, or checkpointCount
+// if there is none. It returns [merkle.ErrPruned] if an earlier checkpoint that was deleted may also have matched.
 func findCheckpointNumber(g store.Reader, checkpointCount, size int64) (int64, error) {
 	number, certain, err := searchCheckpoints(g, checkpointCount, size)
 	if err == nil && !certain {
@@ -382,8 +382,8 @@ func findCheckpointNumber(g store.Reader, checkpointCount, size int64) (int64, e
 }
 
 // searchCheckpoints binary-searches for the first stored checkpoint that covers at least size entries. It returns that
-// checkpoint's number, or sealCount if there is none. certain is false if an earlier checkpoint that was pruned or
-// discarded may also have matched.
+// checkpoint's number, or checkpointCount if there is none. certain is false if an earlier checkpoint that was pruned
+// or discarded may also have matched.
 func searchCheckpoints(g store.Reader, checkpointCount, size int64) (number int64, certain bool, readErr error) {
 	var found *entry.UnsignedCheckpoint
 	from := sort.Search(int(checkpointCount), func(i int) bool {

@@ -38,7 +38,7 @@ func Query[T any](state ViewOpener, read func(*View) (T, error)) (value T, err e
 // LastCheckpoint returns the latest checkpoint, or nil if there is none.
 func (v *View) LastCheckpoint() (*entry.UnsignedCheckpoint, error) {
 	if v.CheckpointCount() == 0 {
-		return nil, nil //nolint:nilnil // a ledger without a seal is normal
+		return nil, nil //nolint:nilnil // a ledger without a checkpoint is normal
 	}
 	return v.CheckpointAt(v.CheckpointCount() - 1)
 }

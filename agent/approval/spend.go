@@ -222,6 +222,8 @@ const approvalInDoubt = "This call was approved, but the region did not confirm 
 // denyUnconfirmed denies a call that must be written ahead, but has no receipt because of q.regionErr. It creates no
 // approval request, which would stay in an outbox that may vanish while the application waits for a decision.
 func (q *Inquiry) denyUnconfirmed() Response {
+	// A call is written ahead for one of three reasons: its home is a container's and so disposable, a rule depends on
+	// the time, or else it has an idempotency key.
 	remark := "Calls from a container run only after the region has recorded them."
 	if q.att.Ruling.ClearedByTime {
 		remark = "A rule depends on the time, so the call runs only after the region has recorded it."

@@ -22,9 +22,10 @@ func (o *Outbox) DeliverRequest(ctx context.Context, call string) (note store.Re
 	defer cancel()
 
 	for {
-		_ = o.submitWithin(ctx, deliveryTimeout) // `bizra status` shows waiting items
-
-		_ = o.store.View(func(tx *store.Tx) { note = tx.RequestNote(call) }) // the call's next attempt reports it
+		// Both errors can be ignored. `bizra status` shows items that could not be submitted, and the call's next
+		// attempt reports a store that cannot be read.
+		_ = o.submitWithin(ctx, deliveryTimeout)
+		_ = o.store.View(func(tx *store.Tx) { note = tx.RequestNote(call) })
 		if !note.Queued || periodic.Sleep(ctx, deliveryPoll) != nil {
 			return note
 		}

@@ -71,7 +71,7 @@ func TestEvaluator_NotesWhenLeaderWillReadTime(t *testing.T) {
 	} {
 		policy := settings.DefaultPolicy()
 		policy.Rules = []effect.Rule{
-			{Name: "late", Decision: effect.Deny, When: effect.NewCondition("late", c.when), Trial: c.trial},
+			{Name: "late", Decision: effect.Deny, When: effect.NewCondition("late", c.when), Audit: c.trial},
 		}
 
 		env := Environment{Who: &effect.Who{Unattended: !c.private}, Now: noon}

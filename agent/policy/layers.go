@@ -140,7 +140,7 @@ func (ev *evaluation) applySharedRules(findings []guard.Finding) {
 func (ev *evaluation) isClearedByTime(rule effect.Rule) bool {
 	// With a private input, the region takes this machine's word.
 	analysis := ev.ruled.Sent.analysis
-	if analysis == nil || rule.Trial {
+	if analysis == nil || rule.Audit {
 		return false
 	}
 

@@ -71,7 +71,7 @@ rules:
 
 func TestLayers_CostlyTrialRuleDoesNotAffectVerdict(t *testing.T) {
 	evaluator := policy.NewEvaluator(policyWith(`rules:
-  - {name: costly, deny: {tool: note}, when: 'args.text.matches("(a?){1000}b")', trial: true}
+  - {name: costly, deny: {tool: note}, when: 'args.text.matches("(a?){1000}b")', audit: true}
   - {name: cheap, deny: {tool: note}, when: 'args.text == ""'}`))
 
 	got := evaluator.Simulate(governtest.CallWithID(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), policy.Environment{})

@@ -156,7 +156,7 @@ const ruleLicense = "market/license"
 // Limits returns the rules whose limits the region must check before the call runs. A license and the check
 // for a repeat are such limits too, so they appear as built-in rules without [effect.Rule.Above].
 func (r *Ruling) Limits() []*effect.Rule {
-	limits := slices.DeleteFunc(slices.Clone(r.Counted), func(rule *effect.Rule) bool { return rule.Trial })
+	limits := slices.DeleteFunc(slices.Clone(r.Counted), func(rule *effect.Rule) bool { return rule.Audit })
 	if r.Repeat != nil {
 		limits = append(limits, r.Repeat)
 	}

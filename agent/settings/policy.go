@@ -221,7 +221,7 @@ func sameDeclaration(a, b effect.Declaration) bool {
 // SameRule reports whether two rules differ at most in their messages.
 func SameRule(a, b *effect.Rule) bool {
 	sameCalls := SameMatch(a.Match, b.Match) && a.When == b.When && a.Above == b.Above
-	sameDecision := a.Decision == b.Decision && a.Trial == b.Trial
+	sameDecision := a.Decision == b.Decision && a.Audit == b.Audit
 	sameApproval := a.By == b.By && a.WithinMillis == b.WithinMillis
 	return a.Name == b.Name && sameCalls && sameDecision && sameApproval
 }

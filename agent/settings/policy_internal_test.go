@@ -14,7 +14,7 @@ func TestMissingFrom_ReportsWeakenedRule(t *testing.T) {
 	for name, weaken := range map[string]func(*effect.Rule){
 		"when":       func(r *effect.Rule) { r.When = effect.NewCondition(r.Name, "false") },
 		"above":      func(r *effect.Rule) { r.Above = effect.Limit{Most: effect.AmountMax, Per: effect.Day} },
-		"trial":      func(r *effect.Rule) { r.Trial = true },
+		"trial":      func(r *effect.Rule) { r.Audit = true },
 		"by":         func(r *effect.Rule) { r.By = "team:friends" },
 		"within":     func(r *effect.Rule) { r.WithinMillis = 1 },
 		"unless_who": func(r *effect.Rule) { r.Match.UnlessWho = []string{"agent:*"} },

@@ -165,17 +165,18 @@ func (c *signatureCache) load(dir string) *signedSettings {
 	return c.latest
 }
 
-// signedPaths returns the files with the signed settings of a home. The first one is outside of it.
+// signedPaths returns the files with the signed settings of a home: a copy outside of the home, if there is a
+// directory for that, and the one inside.
 func signedPaths(dir string) []string {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs
 	}
 	inside := filepath.Join(dir, fileSigned)
-	copies := externalStateDir()
-	if copies == "" {
+	outsideDir := externalStateDir()
+	if outsideDir == "" {
 		return []string{inside}
 	}
-	return []string{filepath.Join(copies, homefile.ShortDigest([]byte(dir))+".json"), inside}
+	return []string{filepath.Join(outsideDir, homefile.ShortDigest([]byte(dir))+".json"), inside}
 }
 
 // externalStateDir returns the directory that holds a copy of the signed settings of each home, or "" if the user has

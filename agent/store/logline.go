@@ -51,7 +51,7 @@ type LogLine struct {
 	Decision     effect.Verdict      `json:"decision,omitempty"`
 	Observed     bool                `json:"observed,omitempty"` // the decision was not enforced
 	Rule         string              `json:"rule,omitempty"`
-	AuditRules   []string            `json:"audit_rules,omitempty"` // rules on trial that would have applied
+	AuditRules   []string            `json:"audit_rules,omitempty"` // audit-mode rules that would have applied
 	Part         string              `json:"part,omitempty"`        // part of the call that the rule matched
 	Message      string              `json:"message,omitempty"`
 	PendingID    string              `json:"waiting,omitempty"` // id for `bizra approve`

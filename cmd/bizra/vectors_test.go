@@ -212,7 +212,7 @@ func (f *forger) addLimitCases() {
 		d.Constitution = fsmtest.Constitution(`version: 4
 rules:
 - {name: large, ask: {tool: refund}, by: "team:finance", above: {sum: amount, limit: 100, per: day}}
-- {name: never, deny: {tool: refund}, trial: true}`)
+- {name: never, deny: {tool: refund}, audit: true}`)
 	})
 	r := testregion.New(f.t, fed, "a")
 	terms := []any{"input", map[string]any{"amount": 900}, "effects", paymentEffects(), "amounts", map[string]any{"amount": 900_000_000}}

@@ -224,7 +224,7 @@ func (d *Driver) syncLeadership() error {
 // missed, it first restarts the machine, which then reads their effects from the state. Only run may call it.
 func (d *Driver) processInbox() error {
 	pending := d.inbox.drain()
-	d.metrics.dropped.WithLabelValues("heard").Add(float64(pending.dropped))
+	d.metrics.dropped.WithLabelValues("received").Add(float64(pending.dropped))
 	if pending.missedRaftResults {
 		if err := d.restartMachine(); err != nil {
 			return err

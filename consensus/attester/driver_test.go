@@ -164,7 +164,7 @@ func TestDriver_BoundsInboxAndRecoversWhenBlocked(t *testing.T) {
 
 		close(hold)
 		testnet.Advance(time.Second)
-		if n := metricValue(t, v.registry, "bizra_attest_dropped_total", "heard"); n != 10 {
+		if n := metricValue(t, v.registry, "bizra_attest_dropped_total", "received"); n != 10 {
 			t.Errorf("%v dropped messages are counted", n)
 		}
 		if st := d.Status(); !st.Leading {

@@ -75,8 +75,8 @@ type Config struct {
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
 	PhaseInterval time.Duration // between queries to bootstrap voters that have not responded; 500 ms
-	// ResealTimeout is how long a seal without a certificate holds back the next one; 5 s. A mirror that has missed a
-	// seal cannot vote for it, and must not block the region.
+	// ResealTimeout is how long a checkpoint without a certificate holds back the next seal; 5 s. A mirror that has
+	// missed a checkpoint cannot vote for it, and must not block the region.
 	ResealTimeout time.Duration
 	// SealGap returns the minimum time between two seals; none. It must not block.
 	SealGap func() time.Duration

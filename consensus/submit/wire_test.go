@@ -118,7 +118,7 @@ func TestResponse_LargestFitsLimit(t *testing.T) {
 	scores := fate.Scores{Fidelity: score, Accountability: score, Transparency: score, Ethics: score}
 	receipt.Fate = &fate.Decision{Scores: scores, Composite: 0.1, Threshold: 0.1}
 
-	receipt.AuditRules = slices.Repeat([]string{"region/" + long(constitution.NameBytesMax)}, 2*constitution.TrialsMax)
+	receipt.AuditRules = slices.Repeat([]string{"region/" + long(constitution.NameBytesMax)}, 2*constitution.AuditRulesMax)
 	added := receipt.Ruling.Effect
 	added.Labels = effect.Labels(long(outcome.AddedLabelBytesMax / effect.Max))
 	receipt.Added = slices.Repeat([]effect.Effect{added}, effect.Max+1)

@@ -130,9 +130,13 @@ func (x *fakeReplica) CheckpointAt(n int64) (*entry.UnsignedCheckpoint, error) {
 
 func (*fakeReplica) Withheld() int64                                     { return 0 }
 func (*fakeReplica) WithheldAt(int64) (*entry.UnsignedCheckpoint, error) { return nil, fsm.ErrNotFound }
-func (*fakeReplica) Voters() ([]registry.Voter, error)                   { return nil, fsm.ErrNotFound }
-func (*fakeReplica) Entry(int64) (*entry.Entry, error)                   { return nil, fsm.ErrNotFound }
-func (*fakeReplica) Document() (*federation.Document, error)             { return nil, fsm.ErrNotFound }
+
+func (*fakeReplica) Voters() ([]registry.Voter, error) { return nil, fsm.ErrNotFound }
+
+func (*fakeReplica) Entry(int64) (*entry.Entry, error) { return nil, fsm.ErrNotFound }
+
+func (*fakeReplica) Document() (*federation.Document, error) { return nil, fsm.ErrNotFound }
+
 func (*fakeReplica) DocumentAt(int64) (*federation.Document, error) {
 	return nil, fsm.ErrNotFound
 }

@@ -36,8 +36,8 @@ type VoteCheck struct {
 	Others func() []peer.ID
 	// Recoveries returns how often the region was recovered from one disk, according to this node's ledger.
 	Recoveries func() (int64, error)
-	GetStatus  func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [StatusClient.Status]
-	Name       func(peer.ID) string                                                      // of a voter, for errors
+	GetStatus  func(ctx context.Context, p peer.ID, numbers ...int64) (*NodeStatus, error) // [StatusClient.Status]
+	Name       func(peer.ID) string                                                        // of a voter, for errors
 	Logger     *slog.Logger
 }
 

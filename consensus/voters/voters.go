@@ -53,7 +53,7 @@ type Config struct {
 	// Read reads the state linearizably. Stale reads what this node has applied.
 	Read, ReadStale Reader
 	// GetStatus requests a node's status with a time limit, see [StatusClient.Status].
-	GetStatus func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error)
+	GetStatus func(ctx context.Context, p peer.ID, numbers ...int64) (*NodeStatus, error)
 	// SendKeys sends a node the region's keys and starts its Raft, see [KeySender.SendKeys].
 	SendKeys func(ctx context.Context, node federation.Key) error
 	// OnAddresses is called repeatedly with the addresses that the ledger lists for a voter. It must not block.

@@ -183,7 +183,7 @@ func agentStatus(c *fsmrig.Caller) outcome.AgentStatus {
 }
 
 func TestReputation_IsUnchangedByHonestWork(t *testing.T) {
-	const rules = fsmrig.RefundLimitRule + "\n- {name: edits, ask: {what: edits}}\n- {name: new, deny: {tool: mail}, trial: true}"
+	const rules = fsmrig.RefundLimitRule + "\n- {name: edits, ask: {what: edits}}\n- {name: new, deny: {tool: mail}, audit: true}"
 	for name, work := range map[string]func(*fsmrig.Caller){
 		"a harmless call": func(c *fsmrig.Caller) { c.MustAllow(fsmrig.AnalysisOf(fsmrig.ReadsFiles), "previous", "done") },
 		"a failed call":   func(c *fsmrig.Caller) { c.MustAllow(fsmrig.AnalysisOf(fsmrig.RunsCode), "previous", "failed") },

@@ -73,7 +73,7 @@ type numberingSummary struct {
 	_                                struct{} `cbor:",toarray"`
 	AgentID, Machine, Series, Former string
 	Highest                          int64
-	HeardAt                          outcome.Time
+	LastSeen                         outcome.Time
 	Gaps                             cbor.RawMessage
 }
 
@@ -90,7 +90,7 @@ func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err erro
 			return err
 		}
 
-		if count == 0 || machine.HeardAt < oldest.HeardAt {
+		if count == 0 || machine.LastSeen < oldest.LastSeen {
 			oldest = machine
 		}
 		count++
@@ -130,7 +130,7 @@ func latestGapTime(n *outcome.Numbering) outcome.Time {
 // a gap, and a late one shrinks or closes its gap. A series is one run of the machine's counter, and numbering.Former
 // is the series before the current one, whose records may still arrive late.
 func addSerial(numbering *outcome.Numbering, serial toolcall.Serial, now outcome.Time) {
-	numbering.HeardAt = now
+	numbering.LastSeen = now
 
 	// A new series means that the machine has lost its counter, or has sent records to another region in between. The
 	// end of the old series is unknown, so its gap is open-ended.

@@ -97,13 +97,13 @@ func sweepNumbering(ex *module.Exec, id string) error {
 		return err
 	}
 
-	// HeardAt is by the leader's clock, but the horizon is in log time, which is monotonic and may be far ahead of that
+	// LastSeen is by the leader's clock, but the horizon is in log time, which is monotonic and may be far ahead of that
 	// clock. Subtract the difference.
 	cutoff := ex.Now.HorizonMillis - (ex.Now.LogMillis - ex.Now.ClockMillis)
 	if !ended {
 		cutoff -= numberingRetentionMillis
 	}
-	if int64(numbering.HeardAt) < cutoff {
+	if int64(numbering.LastSeen) < cutoff {
 		ex.ParentTx.Delete(key)
 		ex.ParentTx.Delete(gapKey(latestGapTime(numbering), id))
 	}

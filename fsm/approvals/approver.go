@@ -101,11 +101,11 @@ func (r reader) mayStillGrant(signer *registry.Sender, granted *approval, agent 
 }
 
 // requirementsOf returns who must approve a call under the named rules: their By values (the agent's owner or a team),
-// sorted and distinct. Rules in audit mode (Trial) are not enforced, and do not count.
+// sorted and distinct. Rules in audit mode are not enforced, and do not count.
 func (r reader) requirementsOf(names []string) (required approverRequirements) {
 	for i := range r.rules {
 		rule := &r.rules[i]
-		if rule.By != "" && !rule.Trial && slices.Contains(names, rule.Name) {
+		if rule.By != "" && !rule.Audit && slices.Contains(names, rule.Name) {
 			required = append(required, rule.By)
 		}
 	}

@@ -148,7 +148,7 @@ func TestApprover_IsNotRequiredByTrialRule(t *testing.T) {
 	asked := r.RequestApproval(1)
 	r.MustDeny(r.ApproveProof("boss", asked), reasonNotDemanded)
 
-	r.MustAccept(r.SetRulesProof("- {name: large, ask: {tool: refund}, by: 'team:finance', trial: true}"))
+	r.MustAccept(r.SetRulesProof("- {name: large, ask: {tool: refund}, by: 'team:finance', audit: true}"))
 	r.MustAccept(r.ApproveProof("boss", asked), r.ApprovedRefundProof("two", 1))
 }
 

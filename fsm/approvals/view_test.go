@@ -16,7 +16,7 @@ func TestRequests_FiltersByDecider(t *testing.T) {
 	r := fsmrig.NewRefundRig(t, legalApproverRule)
 	r.RequestApproval(1)
 	countFor := func(label string) int {
-		key := [32]byte(fsmtest.Key(label).Public())
+		key := fsmtest.Key(label).Public()
 		return len(r.ListRequests(approvals.RequestFilter{Decider: &key}))
 	}
 

@@ -12,8 +12,8 @@ import (
 
 // Check checks the stored certificates, the locks on other regions' ledgers, and the evidence that regions equivocated.
 // They cannot be computed from the ledger's entries, but each must be one that [Apply] could have written. doc is the
-// active federation document, or nil. sealAt returns this region's checkpoints by number. The error for a contradiction
-// is fsm.ErrDiverged.
+// active federation document, or nil. checkpointAt returns this region's checkpoints by number. The error for a
+// contradiction is fsm.ErrDiverged.
 func (v View) Check(ctx context.Context, doc *federation.Document, checkpointAt CheckpointFunc) error {
 	if err := v.checkCertificates(ctx, checkpointAt); err != nil {
 		return err

@@ -58,7 +58,8 @@ func ApplyAnchor(ex *module.Exec, from *Sender, act *entry.ChildAction) error {
 	// [Sender.Charge] saves the record with this anchor.
 	*last = Anchor{
 		OriginLine: next.OriginLine, Size: next.Size, Root: next.Root, Index: ex.EntryIndex,
-		TimeMillis: ex.Now.LogMillis}
+		TimeMillis: ex.Now.LogMillis,
+	}
 	return nil
 }
 

@@ -47,11 +47,11 @@ func (s signers) checkQuorumIfRelaxing(ex *module.Exec, relaxesRule bool) error 
 	return err
 }
 
-// anyRule reports whether any enforced rule satisfies a condition. Rules in audit mode (Trial) are not enforced.
+// anyRule reports whether any enforced rule satisfies a condition. Rules in audit mode are not enforced.
 func anyRule(ex *module.Exec, satisfies func(*effect.Rule) bool) bool {
 	rules := ex.Policy.Rules
 	for i := range rules {
-		if !rules[i].Trial && satisfies(&rules[i]) {
+		if !rules[i].Audit && satisfies(&rules[i]) {
 			return true
 		}
 	}

@@ -15,7 +15,7 @@ const rulesWithExemptions = `
 - {name: exports, deny: {tool: export, unless_who: "agent:ci-a*"}}
 - {name: interns, deny: {tool: mail, who: "team:interns"}}
 - {name: contracts, ask: {tool: sign}, by: "team:legal"}
-- {name: later, deny: {tool: fax, unless_who: "team:trial"}, trial: true}
+- {name: later, deny: {tool: fax, unless_who: "team:trial"}, audit: true}
 `
 
 func TestRuleExemption_NeedsCosigners(t *testing.T) {

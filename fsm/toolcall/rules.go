@@ -21,7 +21,7 @@ func (c *Call) toEffectCall(who *effect.Who) effect.Call {
 
 // ApplyRules applies the rules to a tool call or a memory.store, counts it toward their limits, and returns the
 // strictest verdict. It sets c.ApprovalRules and c.Forbidden. It writes the deciding rule to out.Ruling, and the
-// matching rules in audit mode (Trial), which are not enforced, to out.Trials. It does not check approvals.
+// matching rules in audit mode, which are not enforced, to out.AuditRules. It does not check approvals.
 func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Details, count CountFunc) effect.Verdict {
 	exceeded := map[string]*outcome.Excess{}
 	call := c.toEffectCall(who)
@@ -29,7 +29,7 @@ func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Det
 	// A rule does not apply if its condition is false. Record which conditions kept an enforced rule from applying.
 	call.Clears = func(rule *effect.Rule) bool {
 		_, found := slices.BinarySearch(c.falseConditions, rule.When.ID)
-		if found && !rule.Trial {
+		if found && !rule.Audit {
 			c.decisiveConditions = append(c.decisiveConditions, rule.When.ID)
 		}
 		return found

@@ -87,7 +87,7 @@ func TestRules_ConditionIsClearedOnlyByIdenticalExpression(t *testing.T) {
 }
 
 func TestRules_TrialIsOnlyRecorded(t *testing.T) {
-	r := fsmrig.NewAccessRig(t, fsmrig.WithRules("- {name: once, deny: {tool: mail}, above: {limit: 1, per: day}, trial: true}"))
+	r := fsmrig.NewAccessRig(t, fsmrig.WithRules("- {name: once, deny: {tool: mail}, above: {limit: 1, per: day}, audit: true}"))
 	r.JoinInstances("one")
 
 	for i, want := range [][]string{nil, {"once"}} {
@@ -117,7 +117,7 @@ func TestApplyRules_ListsEveryRuleThatApplies(t *testing.T) {
 		outcome.OtherRulesMax + 1: {"r1", "r2", "r3", "r4", "r5", "r6", "r7", "r8"},
 		outcome.OtherRulesMax + 2: {"r1", "r2", "r3", "r4", "r5", "r6", "r7", outcome.AnyRule},
 	} {
-		rules := "- {name: unrelated, deny: {tool: other}}\n- {name: tried, deny: {tool: Bash}, trial: true}\n"
+		rules := "- {name: unrelated, deny: {tool: other}}\n- {name: tried, deny: {tool: Bash}, audit: true}\n"
 		for i := range count {
 			rules += fmt.Sprintf("- {name: r%d, ask: {tool: Bash}}\n", i)
 		}

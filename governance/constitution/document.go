@@ -25,7 +25,7 @@ const (
 	RulesMax          = 256
 	NamesMax          = 4096 // total entries in who, tool, unless_who, and unless_tool across all rules
 	LimitsMax         = 32   // rules that set above; each can cost one state write
-	TrialsMax         = 32   // audit-mode rules; a ledger entry lists the ones that apply
+	AuditRulesMax     = 32   // audit-mode rules; a ledger entry lists the ones that apply
 	ToolsMax          = 1000 // declarations
 	ConditionBytesMax = 1024
 	LabelsMax         = 32
@@ -230,15 +230,20 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 		})
 	}
 
-	// This field is "ask" or "deny". "by" would sort before "deny", but only ask rules have it, so the order is always
-	// canonical.
-	fields.Object(string(rule.Decision), func(fields *pci.Fields) { writeMatch(&rule.Match, fields) })
+	// Canonical order puts two fields between "ask" and "deny", of which a rule has one.
+	writeSelectors := func(fields *pci.Fields) { writeMatch(&rule.Match, fields) }
+	if rule.Decision == effect.Ask {
+		fields.Object("ask", writeSelectors)
+	}
+	writeFlagIfSet(fields, "audit", rule.Audit)
+	writeOptionalString(fields, "by", rule.By)
+	if rule.Decision != effect.Ask {
+		fields.Object(string(rule.Decision), writeSelectors)
+	}
 
 	_, name := effect.SplitName(rule.Name)
-	writeOptionalString(fields, "by", rule.By)
 	writeOptionalString(fields, "message", rule.Message)
 	writeOptionalString(fields, "name", name)
-	writeFlagIfSet(fields, "trial", rule.Trial)
 	writeOptionalString(fields, "when", rule.When.Text)
 	writeOptionalString(fields, "within", FormatWithin(rule.WithinMillis))
 }

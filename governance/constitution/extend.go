@@ -49,17 +49,17 @@ func appendInheritedRules(rules, inherited []effect.Rule) []effect.Rule {
 	return rules
 }
 
-// checkAuditModeOverrides reports each rule in audit mode (Trial), whose matches are recorded but not enforced, that
-// has the name of a built-in rule. It would replace that rule, so neither would be enforced. list is the node that
-// rules was read from.
+// checkAuditModeOverrides reports each rule in audit mode, whose matches are recorded but not enforced, that has the
+// name of a built-in rule. It would replace that rule, so neither would be enforced. list is the node that rules was
+// read from.
 func (r *reader) checkAuditModeOverrides(list *node, rules, builtIn []effect.Rule) {
 	if len(r.problems) > 0 {
 		return // readRules skips malformed elements, so the indexes may not match
 	}
 
 	for i, rule := range rules {
-		if rule.Trial && slices.ContainsFunc(builtIn, func(o effect.Rule) bool { return o.Name == rule.Name }) {
-			r.addProblem(list.values[i], fmt.Sprintf("rules[%d].trial", i),
+		if rule.Audit && slices.ContainsFunc(builtIn, func(o effect.Rule) bool { return o.Name == rule.Name }) {
+			r.addProblem(list.values[i], fmt.Sprintf("rules[%d].audit", i),
 				"would disable the built-in rule %s: use a different name while this rule is in audit mode", rule.Name)
 		}
 	}

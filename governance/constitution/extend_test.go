@@ -52,7 +52,7 @@ rules:
 }
 
 func TestExtends_AuditModeRuleCannotReplaceBuiltIn(t *testing.T) {
-	const text = "version: 4\nextends: default\nrules: [{name: %s, ask: {what: money}, trial: true}]"
+	const text = "version: 4\nextends: default\nrules: [{name: %s, ask: {what: money}, audit: true}]"
 	for name, want := range map[string]string{"payment": "would disable", "payment-next": "<nil>"} {
 		if _, err := constitution.Parse(fmt.Appendf(nil, text, name)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("a trial with the name %s gives %v, want %s", name, err, want)

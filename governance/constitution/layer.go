@@ -94,9 +94,9 @@ func (m *mapping) checkAllowedInLayer(rule *effect.Rule, layer effect.Layer) {
 	const needsRegion = "only the region can evaluate this, so put the rule in the region's layer"
 	switch layer {
 	case effect.ProjectLayer:
-		forbid("anyone could have written the file, so it can only deny", "ask", "above", "trial")
+		forbid("anyone could have written the file, so it can only deny", "ask", "above", "audit")
 	case effect.PersonLayer:
-		forbid(needsRegion, "above", "within", "trial")
+		forbid(needsRegion, "above", "within", "audit")
 		if rule.ApproverTeam() != "" {
 			forbid(needsRegion, "by")
 		}

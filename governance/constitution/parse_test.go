@@ -208,7 +208,7 @@ func TestParseCanonical_RoundTrips(t *testing.T) {
 				Message:  text.Draw(rt, "message"),
 				When:     effect.NewCondition("r", text.Draw(rt, "condition")),
 				Above:    effect.Limit{Sum: "amount", Most: rapid.Int64Range(0, effect.AmountMax).Draw(rt, "most"), Per: effect.Day},
-				Trial:    rapid.Bool().Draw(rt, "trial"),
+				Audit:    rapid.Bool().Draw(rt, "audit"),
 				Match: effect.Match{
 					Does:       drawSubset(rt, effect.Verbs()),
 					What:       drawSubset(rt, effect.Nouns()),
@@ -337,7 +337,7 @@ func TestParse_ExplainsInvalidRulesAndTools(t *testing.T) {
 		{"rules:\n- {name: a, deny: {who: alice}}", `"alice" does not`},
 		{"rules:\n- {name: a, deny: {tool: 'a,b'}}", "contains a comma"},
 		{rules("above: {limit: 1, per: day}", constitution.LimitsMax+1), "33 rules have a limit"},
-		{rules("trial: true", constitution.TrialsMax+1), "33 rules are in audit mode"},
+		{rules("audit: true", constitution.AuditRulesMax+1), "33 rules are in audit mode"},
 		{"tools:\n" + repeatNumbered("  t%d: {}\n", constitution.ToolsMax+1), "use a pattern such as"},
 		{"tools: {'a*b': {does: read}}", "only allowed at the end"},
 		{"tools: {'a\"b': {does: read}}", "without quotes or backslashes"},

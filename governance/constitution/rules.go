@@ -55,7 +55,7 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 	rules := make([]effect.Rule, 0, len(elems))
 	for i, e := range elems {
 		m := r.asMapping(e, fmt.Sprintf("rules[%d]", i),
-			"name", "deny", "ask", "when", "above", "by", "within", "trial", "message")
+			"name", "deny", "ask", "when", "above", "by", "within", "audit", "message")
 		if m == nil {
 			continue
 		}
@@ -65,7 +65,7 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 		m.readCondition(&rule)
 		m.readLimit(&rule.Above)
 		m.readApprovers(&rule)
-		m.readBool("trial", &rule.Trial)
+		m.readBool("audit", &rule.Audit)
 		m.readString("message", &rule.Message, MessageBytesMax)
 		rule.Message = trimASCIISpace(rule.Message)
 		m.checkAllowedInLayer(&rule, layer)
@@ -77,7 +77,7 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 }
 
 // checkRuleTotals enforces the limits on a list of rules as a whole: on the agent and tool names in them ([NamesMax]),
-// on rules that cap calls or amounts per period ([LimitsMax]), and on rules in audit mode ([TrialsMax]).
+// on rules that cap calls or amounts per period ([LimitsMax]), and on rules in audit mode ([AuditRulesMax]).
 func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
 	var names, limits, auditRules int
 	for i := range rules {
@@ -85,7 +85,7 @@ func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
 		if rules[i].Above.IsSet() {
 			limits++
 		}
-		if rules[i].Trial {
+		if rules[i].Audit {
 			auditRules++
 		}
 	}
@@ -97,8 +97,8 @@ func (r *reader) checkRuleTotals(n *node, rules []effect.Rule) {
 	if limits > LimitsMax {
 		r.addProblem(n, "rules", "%d rules have a limit, but the maximum is %d", limits, LimitsMax)
 	}
-	if auditRules > TrialsMax {
-		r.addProblem(n, "rules", "%d rules are in audit mode, but the maximum is %d", auditRules, TrialsMax)
+	if auditRules > AuditRulesMax {
+		r.addProblem(n, "rules", "%d rules are in audit mode, but the maximum is %d", auditRules, AuditRulesMax)
 	}
 }
 

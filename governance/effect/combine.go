@@ -83,7 +83,7 @@ func (e *Evidence) Added() []Effect {
 // not if a rule is about unknown tools, which a sender could otherwise escape by signing any effect.
 func (e *Evidence) acceptsSendersDescription() bool {
 	for i := range e.Rules {
-		if !e.Rules[i].Trial && slices.Contains(e.Rules[i].Match.What, UnknownNoun) {
+		if !e.Rules[i].Audit && slices.Contains(e.Rules[i].Match.What, UnknownNoun) {
 			return false
 		}
 	}

@@ -155,10 +155,10 @@ func (c *Call) isConditionCleared(rule *Rule) bool {
 	return rule.When.Text != "" && c.Clears != nil && c.Clears(rule)
 }
 
-// recordMatch adds a rule that applies to the call. A rule in audit mode (Trial) is only listed, not enforced. Any
-// other becomes the deciding rule if its verdict is stricter than all earlier ones.
+// recordMatch adds a rule that applies to the call. A rule in audit mode is only listed, not enforced. Any other
+// becomes the deciding rule if its verdict is stricter than all earlier ones.
 func (d *Decision) recordMatch(rule *Rule, verdict Verdict, ruleIndex, effectIndex int) {
-	if rule.Trial {
+	if rule.Audit {
 		d.AuditRules = append(d.AuditRules, ruleIndex)
 		return
 	}

@@ -45,7 +45,7 @@ type Rule struct {
 
 	When  Condition `json:",omitzero"`  // the rule does not apply if this is false
 	Above Limit     `json:",omitzero"`  // the rule does not apply within this limit
-	Trial bool      `json:",omitempty"` // audit mode: matches are recorded but not enforced
+	Audit bool      `json:",omitempty"` // audit mode: matches are recorded but not enforced
 
 	// By specifies whose signature can approve a call: [ByOwner] or "team:NAME". If By is empty, a click is also
 	// sufficient.

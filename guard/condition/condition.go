@@ -83,17 +83,17 @@ func (c *Cache) ReadsNow(text string) bool {
 	return err == nil && slices.Contains(condition.uses.Variables, "now")
 }
 
-// Share names the rules that share an [Evaluation]. Otherwise a costly rule on trial, or of another layer, could make a
-// rule apply.
+// Share names the rules that share an [Evaluation]. Otherwise a costly rule in audit mode, or of another layer, could
+// make a rule apply.
 type Share struct {
 	Layer effect.Layer
-	Trial bool
+	Audit bool
 }
 
 // ShareOf returns the share of a rule.
 func ShareOf(rule *effect.Rule) Share {
 	layer, _ := effect.SplitName(rule.Name)
-	return Share{Layer: layer, Trial: rule.Trial}
+	return Share{Layer: layer, Audit: rule.Audit}
 }
 
 // Evaluation evaluates conditions for one call. They share [CostMax]. It is not safe for concurrent use.

@@ -31,7 +31,7 @@ rules:
     above: {sum: amount, limit: 50000, per: day}
   - name: no-coupons
     deny: {who: "team:support", tool: send_coupon}
-    trial: true
+    audit: true
     message: Coupons will come from marketing.
 `
 

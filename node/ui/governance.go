@@ -65,10 +65,10 @@ type tally struct {
 	Allowed, Held, Denied, Recorded series       // by verdict
 	Approved                        series       // the part of Allowed that a rule asked about
 	Flagged                         series       // all that a rule or a gate has decided, or that were not evaluated
-	Tried                           series       // calls that the rule would have decided while it was on trial
+	Tried                           series       // calls that the rule would have decided while it was in audit mode
 }
 
-// Decided returns the calls that a rule has decided, or would have on trial.
+// Decided returns the calls that a rule has decided, or would have in audit mode.
 func (t *tally) Decided() (all series) {
 	for day := range all {
 		all[day] = t.Flagged[day] + t.Tried[day]
@@ -125,7 +125,7 @@ func (m tallies) getOrCreate(name string) *tally {
 	return m[name]
 }
 
-// addToRules counts calls for the rule that decided them and for those on trial.
+// addToRules counts calls for the rule that decided them and for those in audit mode.
 func (m tallies) addToRules(c *wire.CallCount, day int) {
 	for name := range strings.FieldsSeq(c.AuditRules) {
 		m.getOrCreate(name).Tried[day] += c.Calls

@@ -33,7 +33,7 @@ rules:
   - {name: no-export, deny: {who: "team:support", tool: export}}
   - {name: refunds, ask: {tool: goodwill}, when: args.amount > 100, by: "team:finance", within: 4h}
   - {name: daily, deny: {tool: pay}, above: {sum: amount, limit: 499.5, per: day}}
-  - {name: coupons, deny: {tool: coupon}, trial: true}
+  - {name: coupons, deny: {tool: coupon}, audit: true}
   - {name: guided, deny: {tool: guided}, message: See docs/spec/protocol.md first.}
 `
 

@@ -9,7 +9,7 @@ import (
 
 // BoundFields returns the fields of a call's payload.data that an approval is bound to, so that it cannot be used for a
 // different call. The result is a canonical JSON object. The values are returned as signed, so the input and the
-// directories ("directories") are usually salted digests. Missing fields are null.
+// directories are usually salted digests. Missing fields are null.
 func BoundFields(data pci.Value) string {
 	var fields []string
 	for _, name := range []string{"directories", "input", "resource", "tool"} {

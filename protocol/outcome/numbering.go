@@ -6,10 +6,10 @@ type Numbering struct {
 	AgentID string   `json:"agent_id"`
 	Machine string   `json:"machine"` // ID chosen by the machine; its session IDs start with "hook-" and this ID
 
-	Series  string `json:"series"`   // ID of the current sequence
-	Former  string `json:"former"`   // ID of the previous sequence, if any
-	Highest int64  `json:"highest"`  // highest number in the current sequence
-	HeardAt Time   `json:"heard_at"` // when its last record arrived, by the region's clock
+	Series   string `json:"series"`    // ID of the current sequence
+	Former   string `json:"former"`    // ID of the previous sequence, if any
+	Highest  int64  `json:"highest"`   // highest number in the current sequence
+	LastSeen Time   `json:"last_seen"` // when its last record arrived, by the region's clock
 
 	Gaps []RecordGap `json:"gaps,omitempty"` // oldest first
 }

@@ -74,8 +74,8 @@ CREATE TABLE followups (call INTEGER PRIMARY KEY, followup BLOB NOT NULL); -- th
 CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, prefix='1 2', detail=none,
 	tokenize="unicode61 categories 'L* N* M* P* S* C*'");
 CREATE TABLE counts ( -- calls of five minutes
-	slot INTEGER, agent TEXT, verdict TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,
-	PRIMARY KEY (slot, agent, verdict, rule, labels, trials)
+	slot INTEGER, agent TEXT, verdict TEXT, rule TEXT, labels TEXT, audit_rules TEXT, n INTEGER NOT NULL,
+	PRIMARY KEY (slot, agent, verdict, rule, labels, audit_rules)
 ) WITHOUT ROWID;
 CREATE TABLE scores ( -- sums over the calls of five minutes in which a score was measured
 	slot INTEGER, name TEXT, n INTEGER NOT NULL, total REAL NOT NULL, PRIMARY KEY (slot, name)

@@ -443,11 +443,11 @@ const CountsMax = 20_000
 // ErrTooMany indicates that the result would be too long.
 var ErrTooMany = errors.New("too many data points: use a longer step or a shorter time range")
 
-// Counts counts the calls between two times for each time step, agent, verdict, rule, labels and trials. The step must
-// be a multiple of [StepMin].
+// Counts counts the calls between two times for each time step, agent, verdict, rule, labels and audit rules. The step
+// must be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	return queryTimeBuckets(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, verdict, rule, labels,
-		trials, sum(n) AS calls FROM counts
+		audit_rules, sum(n) AS calls FROM counts
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5, 6 HAVING calls > 0
 		ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.CallCount) []any {

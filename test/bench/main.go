@@ -74,7 +74,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.StringVar(&opts.baseline, "baseline", "",
 		"another bizra `program`, such as an older build, that receives the same requests")
 	flags.StringVar(&opts.calls, "calls", "",
-		"`file` with the calls of the loads with defaults, as lines of {tool, input, folders}; default: a sample")
+		"`file` with the calls of the loads with defaults, as lines of {tool, input, directories}; default: a sample")
 	flags.BoolVar(&opts.finality, "finality", false,
 		"measure four regions until attestation, instead of one until commit")
 	flags.BoolVar(&opts.await, "await", false,

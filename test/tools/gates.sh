@@ -70,7 +70,7 @@ submit() { bizra submit --key "$1.key" --agent-id "$1" --json >receipts 2>messag
 # The same calls pass if the leader analyzes their input.
 register honest
 jq -c '{session: "call-\(input_line_number)", tool: .tool_name, input: .tool_input,
-	folders: {dir: .cwd, project: .cwd, home: (.cwd | split("/")[:3] | join("/"))}}' events | submit honest
+	directories: {dir: .cwd, project: .cwd, home: (.cwd | split("/")[:3] | join("/"))}}' events | submit honest
 passed=$(jq -s 'map(select(.code == 0 and .fate.passed)) | length' receipts)
 analyzed=$(jq -s 'map(select(.fate.scores.fidelity.score == 1)) | length' receipts)
 echo "FATE: $passed of $calls ordinary calls passed with their input, and $analyzed had a measured fidelity; the gate is 99 %"

@@ -47,13 +47,13 @@ export const Bizra = async ({ directory }) => {
     },
     "tool.execute.before": async (input, output) => {
       const call = { tool_name: input.tool, tool_use_id: input.callID, tool_input: output.args }
-      let answer
+      let response
       try {
-        answer = await run(event("PreToolUse", input.sessionID, call))
+        response = await run(event("PreToolUse", input.sessionID, call))
       } catch (fault) {
         throw new Error(`${missing} (${fault.message})`)
       }
-      const decision = answer.hookSpecificOutput
+      const decision = response.hookSpecificOutput
       if (decision?.permissionDecision === "deny" || decision?.permissionDecision === "ask") throw new Error(decision.permissionDecisionReason)
       running.set(input.callID, call)
     },
@@ -62,8 +62,8 @@ export const Bizra = async ({ directory }) => {
       running.delete(input.callID)
       // MCP tools return content instead of output.
       const tool_response = { output: output.output, content: output.content, exit_code: output.metadata?.exit }
-      const answer = await tell(event("PostToolUse", input.sessionID, { ...call, tool_response }))
-      const warning = answer?.hookSpecificOutput?.additionalContext
+      const response = await tell(event("PostToolUse", input.sessionID, { ...call, tool_response }))
+      const warning = response?.hookSpecificOutput?.additionalContext
       if (warning && typeof output.output === "string") output.output += "\n\n" + warning
     },
     event: async ({ event: { type, properties: p } }) => {

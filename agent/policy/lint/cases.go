@@ -153,7 +153,7 @@ func (f *File) Test(cases []constitution.Case, dir, own string) (*CaseReport, er
 	}
 
 	for _, rule := range f.Layer.Rules {
-		if !decided[rule.Name] && !rule.Trial {
+		if !decided[rule.Name] && !rule.Audit {
 			report.UnusedRules = append(report.UnusedRules, rule.Name)
 		}
 	}

@@ -85,11 +85,11 @@ func TestRecipes(t *testing.T) {
 		}
 
 		for i, rule := range file.ownRules() {
-			file.Policy.Rules[i].Trial = true
+			file.Policy.Rules[i].Audit = true
 			if runCases(t, file, cases).OK {
 				t.Errorf("%s: the cases pass without rule %s, want a failure", title, rule.Name)
 			}
-			file.Policy.Rules[i].Trial = false
+			file.Policy.Rules[i].Audit = false
 		}
 	}
 }

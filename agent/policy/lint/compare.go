@@ -189,8 +189,8 @@ type side struct {
 	tools, activeTools effect.Declarations
 	rules              []sideRule
 
-	// These have the selectors of the rules, as trials, so that [effect.Decide] lists all that select a call. The first
-	// lacks labels whose patterns have changed, and the second all effects.
+	// These have the selectors of the rules, in audit mode, so that [effect.Decide] lists all that select a call. The
+	// first lacks labels whose patterns have changed, and the second all effects.
 	selectors, withoutEffects []effect.Rule
 
 	used map[window]usage
@@ -212,7 +212,7 @@ func newSide(policy, active *settings.Policy) *side {
 	isRelabeled := func(label string) bool { return !slices.Equal(policy.Labels[label], active.Labels[label]) }
 
 	for _, rule := range policy.Rules {
-		if rule.Trial {
+		if rule.Audit {
 			continue
 		}
 
@@ -237,8 +237,8 @@ func newSide(policy, active *settings.Policy) *side {
 			Who: match.Who, UnlessWho: match.UnlessWho,
 			Tool: match.Tool, UnlessTool: match.UnlessTool,
 		}
-		result.selectors = append(result.selectors, effect.Rule{Match: match, Trial: true})
-		result.withoutEffects = append(result.withoutEffects, effect.Rule{Match: names, Trial: true})
+		result.selectors = append(result.selectors, effect.Rule{Match: match, Audit: true})
+		result.withoutEffects = append(result.withoutEffects, effect.Rule{Match: names, Audit: true})
 	}
 	return result
 }
@@ -302,7 +302,7 @@ func findConflicts(hits []hit) (denials []hit) {
 
 // uncertainty returns what the ledger does not tell about a call that the rule may select, or "".
 func (r *sideRule) uncertainty(call recordedCall, redeclared bool) string {
-	// A proof lists only false conditions. A true one shows in that its rule has decided, or would have on trial.
+	// A proof lists only false conditions. A true one shows in that its rule has decided, or would have in audit mode.
 	applied := call.Rule == r.Name || slices.Contains(call.AuditRules, r.Name)
 	knownTrue := applied && call.current && r.sameCondition && !r.otherHistory
 

@@ -105,9 +105,9 @@ func TestDryRun(t *testing.T) {
 			fakeLedger{{}, small, {Rule: "r"}},
 			"1 a s allow>ask; 1 a s >condition",
 		},
-		{"a new trial", "", rule(large + ", trial: true"), fakeLedger{{}}, ""},
+		{"a new trial", "", rule(large + ", audit: true"), fakeLedger{{}}, ""},
 		{
-			"the end of a trial", rule(large + ", trial: true"), rule(large),
+			"the end of a trial", rule(large + ", audit: true"), rule(large),
 			fakeLedger{tried, {Tool: wire.EventTool}, tried, tried, small},
 			"2 a r allow>deny; 1 a r >condition",
 		},

@@ -134,7 +134,7 @@ func yamlText(text string) *yaml.Node {
 // sortInReadingOrder sorts fields as the guide writes them. All others follow in their order.
 func sortInReadingOrder(fields []pci.Field) []pci.Field {
 	first := []string{
-		"version", "labels", "tools", "rules", "name", "deny", "ask", "when", "above", "by", "within", "trial",
+		"version", "labels", "tools", "rules", "name", "deny", "ask", "when", "above", "by", "within", "audit",
 		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "sum",
 	}
 	rank := func(field pci.Field) int {

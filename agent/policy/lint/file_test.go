@@ -42,7 +42,7 @@ budget: {usd_per_day: 2.5}
 tools: {"*": {}, "<<": {keep: ["null"]}}
 rules:
   - {name: a, ask: {who: "team:a", tool: "*"}, when: "!has(args.a) ||\n  args.a == ': #😀'", within: 5m}
-  - {name: b, deny: {tool: b}, above: {sum: a, limit: 0.000001, per: day}, trial: true}`)
+  - {name: b, deny: {tool: b}, above: {sum: a, limit: 0.000001, per: day}, audit: true}`)
 
 	text, err := YAML(file.Constitution.Canonical())
 	if err != nil {

@@ -83,7 +83,7 @@ func SelectsAgents(rule effect.Rule) bool { return len(rule.Match.Who)+len(rule.
 
 // alwaysApplies reports whether a rule is enforced for every call that it selects.
 func alwaysApplies(rule *effect.Rule) bool {
-	return rule.When.Text == "" && !rule.Above.IsSet() && !rule.Trial
+	return rule.When.Text == "" && !rule.Above.IsSet() && !rule.Audit
 }
 
 func (l ruleLint) lintSelectors(labels map[string][]string) {

@@ -36,7 +36,7 @@ func TestWarnings(t *testing.T) {
 		`ask: {does: delete, what: personal, where: home}`:           "rule personal-files denies",
 		`ask: {tool: a}}, {name: b, deny: {unless_tool: b}`:          "rule b denies",
 		`ask: {tool: "b*"}}, {name: b, deny: {unless_tool: bb}`:      "",
-		`ask: {tool: a}}, {name: b, deny: {tool: a}, trial: true`:    "",
+		`ask: {tool: a}}, {name: b, deny: {tool: a}, audit: true`:    "",
 		`ask: {tool: refund}, when: args.amount > 100`:               "require approval under rule payment",
 		`ask: {tool: a}, by: "team:support"`:                         "has no approver",
 		`ask: {tool: a}, by: "team:finance"`:                         "",

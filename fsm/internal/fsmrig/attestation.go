@@ -143,8 +143,8 @@ func (r *Rig) AppendAndSeal(id string) *entry.UnsignedCheckpoint {
 	return r.Apply(fsm.EncodeSeal()).Checkpoint
 }
 
-// SignCheckpoint returns the checkpoint of a seal, signed by region a alone. It serves as a certificate, because the
-// state machine does not verify cosignatures.
+// SignCheckpoint returns a checkpoint, signed by region a alone. It serves as a certificate, because the state machine
+// does not verify cosignatures.
 func (r *Rig) SignCheckpoint(s *entry.UnsignedCheckpoint) []byte {
 	r.T.Helper()
 	b, err := checkpoint.Sign(s.Checkpoint(), r.Fed.LogKeys["a"])
@@ -154,7 +154,7 @@ func (r *Rig) SignCheckpoint(s *entry.UnsignedCheckpoint) []byte {
 	return b
 }
 
-// CoveringCertificate returns the first certificate that covers an entry, and the number of its seal.
+// CoveringCertificate returns the first certificate that covers an entry, and the number of its checkpoint.
 func CoveringCertificate(v *fsm.View, index int64) (number int64, signed []byte, err error) {
 	first, err := v.CheckpointFrom(index + 1)
 	if err != nil {
@@ -167,7 +167,8 @@ func CoveringCertificate(v *fsm.View, index int64) (number int64, signed []byte,
 	return found[0].Checkpoint.Number, found[0].Note, nil
 }
 
-// AddAttestationRecords gives the store of a rig a seal, its certificate, a lock on region b, and evidence against b.
+// AddAttestationRecords gives the store of a rig a checkpoint, its certificate, a lock on region b, and evidence
+// against b.
 func AddAttestationRecords(r *Rig) {
 	r.T.Helper()
 	o, fork := NewOrigin(r.T, r.Fed, 40, 40, ""), NewOrigin(r.T, r.Fed, 40, 5, "'")

@@ -101,7 +101,8 @@ func (r *Rig) Submit(envs ...*pci.Envelope) []fsm.Receipt {
 	return r.Apply(fsm.EncodeProofs(r.Now, canonical)).Receipts
 }
 
-// SealAndCertify applies a seal and its certificate, so that the limit on uncertified seals never blocks the next one.
+// SealAndCertify applies a seal and its certificate, so that the limit on uncertified checkpoints never blocks the next
+// one.
 func (r *Rig) SealAndCertify() {
 	r.T.Helper()
 	if s := r.Apply(fsm.EncodeSeal()).Checkpoint; s != nil {

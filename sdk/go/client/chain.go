@@ -240,6 +240,8 @@ func newLink[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 		digest:     hex.EncodeToString(digest[:]),
 		signedAt:   time.UnixMicro(env.TimestampMicros()),
 	}
+
+	// In every step but a session's first, state_hash is the digest of the parent's proof.
 	if env.Payload.Action != action.SessionOpen {
 		l.parent = env.Payload.StateHash
 	}

@@ -121,6 +121,7 @@ func (c *Client) storeNote(ctx context.Context, note Note, sender Sender) (id st
 		return "", err
 	}
 
+	// stored has the fields from which the call ID of an approval is derived, and data those of the proof.
 	stored := memory.Store{Scope: note.Scope, Text: digest.SHA256, Replaces: note.Replaces, Sources: note.Sources}
 	data := map[string]any{"scope": note.Scope, "text": digest}
 	if note.Replaces != "" {

@@ -415,13 +415,14 @@ func (all Approvers) FindLocal(ctx context.Context, id string) (*Approver, *Pend
 func (all Approvers) Find(ctx context.Context, id string) (foundBy *Approver, found *PendingCall, findErr error) {
 	for _, approver := range all {
 		call, err := approver.Find(ctx, id)
+		hasKey := approver.Open != nil
 		switch {
-		case err == nil && call.Allows(ApproveOnce) && approver.Open != nil:
+		case err == nil && call.Allows(ApproveOnce) && hasKey:
 			return approver, call, nil
 		case err == nil && found == nil:
 			foundBy = approver
 			found = call
-		// Any other error replaces "not pending".
+		// The error counts only if no approver finds the call. Any other error replaces "not pending".
 		case findErr == nil || errors.Is(findErr, ErrNotPending):
 			findErr = err
 		}

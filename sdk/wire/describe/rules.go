@@ -35,7 +35,7 @@ func RulesOf(c *wire.Call) string {
 		names = append(names, action.Word(c.ClaimedRule)+" (claimed)")
 	}
 	for _, name := range c.AuditRules {
-		names = append(names, name+" (trial)")
+		names = append(names, name+" (audit)")
 	}
 	return strings.Join(names, ", ")
 }

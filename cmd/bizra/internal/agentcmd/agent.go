@@ -330,7 +330,7 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	}
 
 	for _, machine := range agent.Machines {
-		heard := describe.LogTime(machine.HeardAt.String())
+		heard := describe.LogTime(machine.LastSeen.String())
 		fmt.Fprintf(w, "machine\t%s: records up to number %d, most recently at %s\n",
 			machine.Machine, machine.Highest, heard)
 		callview.WriteGaps(w, &machine)

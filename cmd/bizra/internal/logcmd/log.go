@@ -46,7 +46,7 @@ A verdict does not say whether the call ran. RESULT is what the agent reported:
   blocked       the guard or the agent CLI did not run the call
 
 RULE is prefixed with its layer, as in "region/refunds", unless it is a federation rule. A rule marked
-"(trial)" is in audit mode: it would have denied the call or required approval, but was not enforced.
+"(audit)" is in audit mode: it would have denied the call or required approval, but was not enforced.
 
 TIME is when the region recorded the call. If the agent claims a time that differs by a minute or more,
 both are shown. On this machine, TIME is when the call was made. LLM requests (--tool model) also show

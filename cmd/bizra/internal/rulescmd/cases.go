@@ -165,8 +165,8 @@ func (opts *replayOptions) dryRun(cmd *cobra.Command, path string) (err error) {
 
 	file.CheckNames(run.Agents)
 	rulefile.NoteWarnings(cmd, path, file)
-	if slices.ContainsFunc(file.Layer.Rules, func(rule effect.Rule) bool { return rule.Trial }) {
-		cli.Note(cmd, "Rules in audit mode don't affect decisions. To see their effect, remove `trial: true`.")
+	if slices.ContainsFunc(file.Layer.Rules, func(rule effect.Rule) bool { return rule.Audit }) {
+		cli.Note(cmd, "Rules in audit mode don't affect decisions. To see their effect, remove `audit: true`.")
 	}
 
 	run.Active = active.Policy()
@@ -199,7 +199,7 @@ func writeImpact(w io.Writer, impact *lint.Impact) {
 	}
 
 	if impact.Unknown > 0 {
-		fmt.Fprintln(w, "\nThe ledger does not store arguments. To learn more, apply a new rule with `trial: true`,\n"+
+		fmt.Fprintln(w, "\nThe ledger does not store arguments. To learn more, apply a new rule with `audit: true`,\n"+
 			"or test individual calls with `bizra check --cases`.")
 	}
 }

@@ -55,7 +55,7 @@ with its own file is evaluated separately.
 With --since, replay reads your region's ledger instead of transcripts. It evaluates each recorded call
 against both the active rules and --constitution, and counts the decisions that would change. The ledger
 does not contain arguments, so the result for a new condition or sum is "unknown". Test those rules in
-audit mode ("trial: true").`,
+audit mode ("audit: true").`,
 		Example: `  bizra replay
   bizra replay --list                              # every approval prompt and denial
   bizra replay --constitution policy.yaml          # try other rules

@@ -276,7 +276,8 @@ func (genesisLedger) GenerationID() (string, error)             { return "", nil
 func (genesisLedger) VoterChanges() ([]int64, error)            { return nil, nil }
 func (l genesisLedger) Document() (*federation.Document, error) { return l.document, nil }
 func (l genesisLedger) DocumentText([32]byte) ([]byte, error)   { return l.document.Canonical(), nil }
-func (l genesisLedger) Voters() ([]federation.Voter, error)     { return l.document.Regions[0].Voters, nil }
+
+func (l genesisLedger) Voters() ([]federation.Voter, error) { return l.document.Regions[0].Voters, nil }
 
 func (l genesisLedger) NextDocument(from int64) (index int64, digest [32]byte, found bool, err error) {
 	return 0, l.document.Digest(), from == 0, nil
