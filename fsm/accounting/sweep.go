@@ -97,8 +97,8 @@ func sweepNumbering(ex *module.Exec, id string) error {
 		return err
 	}
 
-	// LastSeen is by the leader's clock, but the horizon is in log time, which is monotonic and may be far ahead of that
-	// clock. Subtract the difference.
+	// LastSeen is by the leader's clock, but the horizon is in log time, which is monotonic and may be far ahead of
+	// that clock. Subtract the difference.
 	cutoff := ex.Now.HorizonMillis - (ex.Now.LogMillis - ex.Now.ClockMillis)
 	if !ended {
 		cutoff -= numberingRetentionMillis
