@@ -43,7 +43,9 @@ func (r *run) longestOutages() (list []report.Outage) {
 	for i, fault := range r.faults {
 		var byProbe []report.Outage
 		for _, sent := range r.prober.probesOf(i) {
-			byProbe = append(byProbe, r.measureOutage(&sent))
+			if outage, ok := r.measureOutage(&sent); ok {
+				byProbe = append(byProbe, outage)
+			}
 		}
 		if len(byProbe) == 0 {
 			continue
@@ -63,19 +65,51 @@ func (r *run) longestOutages() (list []report.Outage) {
 	return list
 }
 
-// measureOutage returns the outage that one probe has seen.
-func (r *run) measureOutage(sent *probe) report.Outage {
-	fault := &r.faults[sent.fault]
+// measureOutage returns the outage that one probe has seen. ok is false if its region was Byzantine from the start.
+func (r *run) measureOutage(sent *probe) (_ report.Outage, ok bool) {
 	at, recovered := r.recoveredAt(sent)
-	ended := r.measure.began.Add(time.Duration(fault.Until * float64(time.Second)))
-	endedWithRun := fault.EndedEarly || r.plan.Faults[sent.fault].Until == 0
+
+	// A Byzantine region guarantees nothing, but its outage counts for as long as it was honest.
+	if turned := r.turnedByzantineAt(sent.region); r.world.IsByzantine(sent.region) && turned.Before(at) {
+		if !turned.After(sent.since) {
+			return report.Outage{}, false
+		}
+		at = turned
+		recovered = true
+	}
+
+	// Any fault that lasted until the end of the workload may have kept the outage going, not only the probe's own.
+	endedEarly := false
+	for i, fault := range r.faults {
+		ended := r.timeOf(fault.Until)
+		endedWithRun := fault.EndedEarly || r.plan.Faults[i].Until == 0
+		endedEarly = endedEarly || (endedWithRun && sent.since.Before(ended) && at.After(ended))
+	}
+
+	fault := &r.faults[sent.fault]
 	return report.Outage{
 		Fault:             fault.Name,
 		Seconds:           at.Sub(sent.since).Seconds(),
-		AfterFaultSeconds: max(0, at.Sub(ended).Seconds()),
+		AfterFaultSeconds: max(0, at.Sub(r.timeOf(fault.Until)).Seconds()),
 		Recovered:         recovered,
-		EndedEarly:        endedWithRun && sent.since.Before(ended) && at.After(ended),
+		EndedEarly:        endedEarly,
+	}, true
+}
+
+// turnedByzantineAt returns when the first fault began that made a region lie, or the zero time if there is none.
+func (r *run) turnedByzantineAt(region string) (first time.Time) {
+	for _, fault := range r.faults {
+		began := r.timeOf(fault.From)
+		if fault.Lie && slices.Contains(fault.Regions, region) && (first.IsZero() || began.Before(first)) {
+			first = began
+		}
 	}
+	return first
+}
+
+// timeOf converts seconds since the start of the workload to a time.
+func (r *run) timeOf(seconds float64) time.Time {
+	return r.measure.began.Add(time.Duration(seconds * float64(time.Second)))
 }
 
 // interruptsVoters reports whether the fault has stopped honest voters or cut their links.

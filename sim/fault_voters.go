@@ -90,6 +90,9 @@ func (s *succession) advance(ctx context.Context, w *testbed) error {
 		}
 	case listsVoter(leader, s.heir):
 		s.fault.effects.Add(1)
+		if n.Running() != nil && s.fault.onLaterCrash != nil {
+			defer s.fault.onLaterCrash()
+		}
 		return n.ReplaceMachine(ctx, s.heir)
 	case time.Now().After(s.retry):
 		s.retry = time.Now().Add(replaceRetry)

@@ -83,7 +83,7 @@ func (c *catchUp) describeMissing(ctx context.Context) (string, error) {
 	}
 
 	for i, fault := range c.faults {
-		for _, sent := range c.prober.probesOf(i) {
+		for _, sent := range c.prober.honestProbesOf(i) {
 			if _, recovered := c.recoveredAt(&sent); !recovered {
 				return "all regions to recover from " + fault.What, c.checkQuorum()
 			}

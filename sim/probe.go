@@ -108,17 +108,22 @@ func (p *prober) submit(ctx context.Context, sent *probe, attempt int) error {
 	return nil
 }
 
-// probesOf returns the probes of a fault in the honest regions. A Byzantine region guarantees nothing.
+// probesOf returns the probes of a fault.
 func (p *prober) probesOf(fault int) (list []probe) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	for _, sent := range p.probes {
-		if sent.fault == fault && !p.world.IsByzantine(sent.region) {
+		if sent.fault == fault {
 			list = append(list, *sent)
 		}
 	}
 	return list
+}
+
+// honestProbesOf returns the probes of a fault in the regions that have stayed honest.
+func (p *prober) honestProbesOf(fault int) []probe {
+	return slices.DeleteFunc(p.probesOf(fault), func(sent probe) bool { return p.world.IsByzantine(sent.region) })
 }
 
 // recoveredAt returns when a probe had both its receipt and a certificate, or else when the run ended.

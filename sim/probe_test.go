@@ -111,3 +111,33 @@ func TestProbe_DoesNotWaitForRegionsTurn(t *testing.T) {
 		t.Errorf("the outage is %+v, want about the time of an election", outage)
 	}
 }
+
+// The crash of one voter stops nothing until the replacement takes down a second one. Only the end of the run ends it.
+func TestProbe_GivesNoVerdictIfRunEndedAnotherFault(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 12, regions: 4, voters: 3, rate: 2, duration: 30s, seed: 7, liveness: 2m, faults: [
+		{kind: crash, target: voters, position: 1, at: 1s, for: 10m}, {kind: replace-voters, position: 1, at: 5s, for: 1s}]}`))
+
+	check.Equal(t, report.WorstOutage(rep.Availability.Outages).EndedEarly, true)
+}
+
+func TestProbe_KeepsOutageOfRegionThatLiesLater(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 4, regions: 4, rate: 2, duration: 40s, liveness: 2m, faults: [
+		{kind: cut-region, position: 1, at: 1s, for: 20s}, {kind: silent, position: 1, at: 36s, for: 1s}]}`))
+
+	if outage := report.WorstOutage(rep.Availability.Outages); outage.Seconds < 20 {
+		t.Errorf("the longest outage is %+v, want at least the 20 s in which the region was cut off", outage)
+	}
+}
+
+// Each silence alone leaves a quorum, but they overlap for 15 s.
+func TestConsensusTarget_GivesNoVerdictBeyondFaultTolerance(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 4, regions: 4, rate: 2, duration: 40s, liveness: 2m, blueprint: true, faults: [
+		{kind: silent, position: 1, at: 1s, for: 19s}, {kind: silent, position: 2, at: 5s, for: 25s}]}`))
+
+	if slices.ContainsFunc(rep.Targets(), func(target report.Target) bool { return strings.Contains(target.Name, "BFT") }) {
+		t.Errorf("the verdicts are %+v, want none on consensus", rep.Targets())
+	}
+}

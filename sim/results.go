@@ -152,8 +152,8 @@ func removeAttestation(rep *report.Report) {
 func (r *run) measureFailover() report.Timing {
 	var took []time.Duration
 	for i, fault := range r.faults {
-		crashed := r.measure.began.Add(time.Duration(fault.From * float64(time.Second)))
-		for _, sent := range r.prober.probesOf(i) {
+		crashed := r.timeOf(fault.From)
+		for _, sent := range r.prober.honestProbesOf(i) {
 			inRegion := func(n *world.Node) bool { return n.Region == sent.region }
 			if fault.LeadersLost == 0 || !slices.ContainsFunc(r.plan.Faults[i].Fault.victims, inRegion) {
 				continue
@@ -619,7 +619,7 @@ func listSimplifications(p Plan) (list []string) {
 	}
 	if interval := p.sealInterval(0); interval > time.Second {
 		list = append(list, fmt.Sprintf("Regions take turns and create a checkpoint at most every %v instead of "+
-			"every second. Attestation and recovery times include this delay.", interval))
+			"every second. Attestation times include this delay.", interval))
 	}
 	if p.Config.StartWindow > 0 {
 		list = append(list, fmt.Sprintf("Read replica startup is staggered across %v.", p.Config.StartWindow))

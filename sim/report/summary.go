@@ -294,21 +294,14 @@ func (r *Report) consensusTarget() Target {
 	contradicted := r.invariantStatus("conflicting") == StatusBroken
 	liarsDidHarm := liars > 0 && r.Violations+len(r.Findings) > 0
 	certifiedDespiteLie := slices.ContainsFunc(r.Lies, func(l Lie) bool { return l.CertificatesAfter > 0 })
-	stalledAfterLie := slices.ContainsFunc(r.Lies, func(l Lie) bool {
-		return !l.Undelivered && l.CertificatesAfter == 0
-	})
 	switch {
 	case contradicted, liarsDidHarm:
 		t.Verdict = Missed
 		t.Note = sprintf("%d turned Byzantine; the limit is %d.", liars, tolerated)
 	case tolerated == 0, !certifiedDespiteLie:
 		// The run shows nothing about Byzantine regions.
-	case liars > tolerated && (stalledAfterLie || r.Attestation != ""):
-		// Too many regions lied at once, so no certificate is guaranteed.
-	case liars > tolerated: // some of them were only late
-		t.Verdict = Met
-		t.Measured = sprintf("%d of %d", liars, r.Regions)
-		t.Of = sprintf("regions misbehaved, but %d signed", r.Quorum)
+	case liars > tolerated:
+		// No certificate is guaranteed, so neither a stall nor its absence says anything about the target.
 	default:
 		t.Verdict = Met
 		t.Of = sprintf("regions were honest, %d needed", r.Quorum)
