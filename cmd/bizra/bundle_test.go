@@ -2,13 +2,20 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // This test is here because it needs the approved calls of the vectors.
@@ -55,5 +62,32 @@ func TestBundle_AddArguments(t *testing.T) {
 		if err := certificate.VerifyBundle(must(b.Marshal()), s.Document()).Err(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+func TestBundle_DoesNotWaitLongForLaggingIndex(t *testing.T) {
+	check.E2E(t)
+	useEmptyHome(t)
+	bundle := must(os.ReadFile("../../examples/auditor/sample/refund.json"))
+
+	var polls atomic.Int64
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", wire.MediaJSON)
+		if r.URL.Path != "/v1/calls" {
+			fmt.Fprintf(w, "%s", bundle)
+			return
+		}
+
+		polls.Add(1)
+		w.Header().Set(wire.HeaderIndexBehind, "1000")
+		fmt.Fprint(w, `{"calls":[]}`)
+	}))
+	defer node.Close()
+
+	mustRun(t, "", "bundle", "--session", "s1", "--no-arguments", "--node", node.URL, "--timeout", "20s")
+
+	// The client polls once a second.
+	if got := polls.Load(); got < 1 || got > 4 {
+		t.Errorf("the index was polled %d times, want 1 to 4", got)
 	}
 }

@@ -150,6 +150,7 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("the node sent an invalid bundle: %w", err)
 	}
 	if option.IsGiven(cmd, "session") {
+		opts.noteStoppedCall(cmd)
 		opts.noteSessionStep(cmd, bundle, recorded)
 	}
 	if err := opts.addAttachments(cmd, bundle, recorded); err != nil {
@@ -171,6 +172,31 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	return opts.adviseCheck(cmd, bundle, opts.out)
+}
+
+// noteStoppedCall warns if a session's latest call was held or denied. Such a call is not a step of the session, so the
+// bundle is for an earlier one. The warning is omitted if the user is not a reader, or the node's index lags behind.
+func (opts *bundleOptions) noteStoppedCall(cmd *cobra.Command) {
+	if opts.state || opts.backup != "" {
+		return
+	}
+	region, err := opts.Dial(cmd, target.NoRetries)
+	if err != nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(cmd.Context(), callsTimeout)
+	defer cancel()
+
+	page, err := region.Calls(opts.Token).List(ctx, wire.CallQuery{Session: opts.session, Limit: 1})
+	if err != nil || len(page.Calls) == 0 {
+		return
+	}
+
+	if latest := &page.Calls[0]; latest.Verdict == outcome.Held || latest.Verdict == outcome.Denied {
+		cli.Note(cmd, "the session's latest call was %s: to export that one instead, run `bizra bundle %s`",
+			latest.Verdict, latest.ID)
+	}
 }
 
 // noteSessionStep says which step of the session the bundle is for, because the user did not name it.
@@ -384,7 +410,6 @@ func (opts *bundleOptions) fetchSessionBundle(
 	if err != nil {
 		return nil, fmt.Errorf("the node sent an invalid bundle: %w", err)
 	}
-	opts.noteStoppedCall(ctx, cmd, region)
 	if last.Outcome.Fate != nil {
 		return data, nil
 	}
@@ -400,22 +425,8 @@ func (opts *bundleOptions) fetchSessionBundle(
 	return data, nil
 }
 
-// noteStoppedCall warns if a session's latest call was held or denied. Such a call is no step of the session, so the
-// bundle is for an earlier one. Only a reader can list calls, so others get no warning.
-func (opts *bundleOptions) noteStoppedCall(ctx context.Context, cmd *cobra.Command, region *client.Client) {
-	page, err := region.Calls(opts.Token).List(ctx, wire.CallQuery{Session: opts.session, Limit: 1})
-	if err != nil || len(page.Calls) == 0 {
-		return
-	}
-
-	if latest := &page.Calls[0]; latest.Verdict == outcome.Held || latest.Verdict == outcome.Denied {
-		cli.Note(cmd, "the session's latest call was %s: to export that one instead, run `bizra bundle %s`",
-			latest.Verdict, latest.ID)
-	}
-}
-
-// fetchAttested calls fetch, and waits for a certificate if the bundle needs one. It first asks without waiting,
-// because a request that waits also waits for an unknown proof, and for a session's later certificate.
+// fetchAttested returns a bundle, and waits only if no certificate covers its entry or its call's result. The first
+// request does not wait, so that a mistyped digest fails immediately and an attested entry needs no new certificate.
 func fetchAttested(cmd *cobra.Command, fetch func(wait bool) ([]byte, error)) ([]byte, error) {
 	early, err := fetch(false)
 	if err != nil && !errors.Is(err, client.ErrFinalityNotReached) {

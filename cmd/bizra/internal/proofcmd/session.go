@@ -82,7 +82,7 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 	return shown, err
 }
 
-// callsTimeout limits the search for the calls of a page of steps, which are optional.
+// callsTimeout limits a query of the call index whose result is optional.
 const callsTimeout = 3 * time.Second
 
 const commandWidthMax = 60 // `bizra log show` prints the rest
