@@ -26,7 +26,14 @@ func (f *Federation) applyConstitution(ctx context.Context) error {
 	// A proposal that was approved just before the last stop may become the next version instead. Then try again.
 	for {
 		was := f.Nodes[0].Document()
-		next, err := operate.WithConstitution(was, f.Constitution)
+
+		// The pattern example needs its finder, whose generated key the user's file does not list.
+		rules := *f.Constitution
+		if len(rules.Finders) == 0 {
+			rules.Finders = was.Constitution.Finders
+		}
+
+		next, err := operate.WithConstitution(was, &rules)
 		if err != nil || next == nil {
 			return err
 		}
