@@ -54,9 +54,16 @@ func (c *Choice) UseDevVoters() {
 func DefaultDevLogin(cmd *cobra.Command) string { return new(Options).findDevLogin(cmd.Context()) }
 
 // UnusedDevLogin returns the login of a running `bizra dev` if a command uses another region by default, or else "".
+// That happens on a machine with `bizra up` or a server. Both take precedence, even while they are stopped.
 func UnusedDevLogin(cmd *cobra.Command) string {
-	chosen := ChoiceOf(cmd)
-	if len(chosen.NamedNodes()) > 0 || chosen.ContextName() != "" {
+	token, _ := cmd.Flags().GetString(TokenFlag)
+	opts := Options{Choice: ChoiceOf(cmd), Token: token}
+	return opts.findUnusedDevLogin()
+}
+
+func (opts *Options) findUnusedDevLogin() string {
+	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
+	if hasChosen || opts.hasToken() {
 		return ""
 	}
 	return findRunningDev()
@@ -178,14 +185,12 @@ func isOnThisMachine(node string) bool {
 }
 
 // suggestDevContext adds the --context of a running `bizra dev` to err, if the command used another region by default.
-// That happens on a machine with `bizra up` or a server. Both take precedence, even while they are stopped.
 func (opts *Options) suggestDevContext(err error) error {
-	hasChosen := opts.DevLogin != "" || len(opts.NamedNodes()) > 0 || opts.selectedContext() != ""
-	if err == nil || hasChosen || opts.hasToken() || errors.Is(err, cli.ErrDenied) {
+	if err == nil || errors.Is(err, cli.ErrDenied) {
 		return err
 	}
 
-	path := findRunningDev()
+	path := opts.findUnusedDevLogin()
 	if path == "" {
 		return err
 	}

@@ -55,7 +55,7 @@ func TestFindDevLogin_YieldsToToken(t *testing.T) {
 	}
 }
 
-func TestOfferDev_OmitsHintIfCommandHasToken(t *testing.T) {
+func TestSuggestDevContext_OmitsHintIfCommandHasToken(t *testing.T) {
 	createLogin(t, newDevDir(t))
 	failure := errors.New("no such session")
 
