@@ -151,7 +151,7 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 
 	if !result.Protected {
 		cli.Note(cmd,
-			"Without a passphrase, your settings are not protected: any program running as you can disable the guard.")
+			"Without a passphrase, your settings are not protected: any program running as you can weaken your rules.")
 	}
 
 	cli.Note(cmd, "%s", upNext)

@@ -21,7 +21,7 @@ import (
 )
 
 // UnprotectedWarning says what it means that the user has chosen no passphrase.
-const UnprotectedWarning = "NOT protected: without a passphrase, any program running as you can disable the guard; " +
+const UnprotectedWarning = "NOT protected: without a passphrase, any program running as you can weaken your rules; " +
 	"run `bizra up --approver` in a terminal"
 
 // SignSettings signs the changes of the settings that the user has made by hand, and returns their names.
