@@ -17,12 +17,12 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -217,12 +217,12 @@ func TestApprovalState(t *testing.T) {
 
 func TestWritePending_NamesNoOwnerOfSelfRegisteredAgent(t *testing.T) {
 	var out strings.Builder
-	call := &operate.PendingCall{Request: wire.Request{Owner: describe.SharedOwner, By: []string{"owner"}}}
+	call := &operate.PendingCall{Request: wire.Request{Owner: registry.SharedOwner, By: []string{"owner"}}}
 	if err := callview.WritePending(&out, call); err != nil {
 		t.Fatal(err)
 	}
 
-	if strings.Contains(out.String(), describe.SharedOwner) {
+	if strings.Contains(out.String(), registry.SharedOwner) {
 		t.Errorf("an approver is shown an internal name:\n%s", &out)
 	}
 }

@@ -80,8 +80,8 @@ func (r *Reader) Generation(e *entry.Entry) string {
 	return ""
 }
 
-// messageOf explains why a call was not allowed. If a rule decided, the row has its name already, and the rest
-// of the receipt's message is for the programmer of a client.
+// messageOf explains why a call was held or denied. It omits the rule's name, which the row already contains, and the
+// receipt's instructions for client programs.
 func messageOf(receipt *fsm.Receipt, row *calls.Row) string {
 	isPlainDenial := row.Gate == "" && !strings.HasPrefix(receipt.Reason, "approval-") &&
 		!strings.HasPrefix(receipt.Reason, "request-")

@@ -14,7 +14,7 @@ func TestCLIDocument(t *testing.T) {
 	manual.CheckPart(t, "../../../../docs/reference/commands.md", "bizra-sim", manual.Commands(newRootCommand("dev")))
 }
 
-// TestHelpDocument keeps each help page as users see it. The generated reference doesn't show what the flag parser adds.
+// TestHelpDocument compares the output of --help with golden files. The generated reference omits what pflag adds.
 func TestHelpDocument(t *testing.T) {
 	root := newRootCommand("dev")
 	for _, cmd := range append(root.Commands(), root) {

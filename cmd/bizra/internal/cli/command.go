@@ -69,7 +69,7 @@ func OptionalArg(name string) cobra.PositionalArgs {
 // ErrDenied is wrapped by errors about a denied proof.
 var ErrDenied = errors.New("denied")
 
-// ErrHeld is an [ErrDenied] for a call that waits for approval.
+// ErrHeld is an [ErrDenied] for a call that requires approval.
 var ErrHeld error = heldError{}
 
 type heldError struct{}
