@@ -3,9 +3,11 @@ package dev
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/federation"
@@ -23,17 +25,15 @@ func (f *Federation) applyConstitution(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
 	defer cancel()
 
+	rules, err := f.addExampleFinder(*f.Constitution)
+	if err != nil {
+		return err
+	}
+
 	// A proposal that was approved just before the last stop may become the next version instead. Then try again.
 	for {
 		was := f.Nodes[0].Document()
-
-		// The pattern example needs its finder, whose generated key the user's file does not list.
-		rules := *f.Constitution
-		if len(rules.Finders) == 0 {
-			rules.Finders = was.Constitution.Finders
-		}
-
-		next, err := operate.WithConstitution(was, &rules)
+		next, err := operate.WithConstitution(was, rules)
 		if err != nil || next == nil {
 			return err
 		}
@@ -51,6 +51,19 @@ func (f *Federation) applyConstitution(ctx context.Context) error {
 		}
 		f.Adopted = true
 	}
+}
+
+// addExampleFinder adds the finder of the pattern example, whose generated key the user's file does not list.
+func (f *Federation) addExampleFinder(rules constitution.Constitution) (*constitution.Constitution, error) {
+	key, err := openKey(filepath.Join(f.Dir, fileFinderKey))
+	if err != nil {
+		return nil, err
+	}
+
+	finders := append([]string{fmt.Sprintf("%x", key.Public())}, rules.Finders...)
+	slices.Sort(finders)
+	rules.Finders = slices.Compact(finders)
+	return &rules, nil
 }
 
 func (f *Federation) approveByQuorum(ctx context.Context, was, next *federation.Document) (err error) {

@@ -2,6 +2,7 @@ package dev
 
 import (
 	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/governance/constitution"
@@ -13,16 +14,20 @@ func TestApplyConstitution_KeepsExampleFinder(t *testing.T) {
 	dir := t.TempDir()
 	document := check.Must(Open(dir, 1, 1))
 
+	// This key sorts before the example's.
+	own := strings.Repeat("0", 64)
+	rules := check.Must(constitution.Default())
+	rules.Finders = []string{own}
+
 	f := check.Must(Start(t.Context(), Config{
 		Dir:          dir,
 		Document:     document,
 		HTTP:         loopback + ":0",
 		Log:          slog.New(slog.DiscardHandler),
-		Constitution: check.Must(constitution.Default()),
+		Constitution: rules,
 	}))
 	t.Cleanup(func() { check.NoError(t, f.Close()) })
 
-	active := f.Nodes[0].Document()
-	check.Equal(t, active.Version, document.Version+1)
-	check.Equal(t, active.Constitution.Finders, document.Constitution.Finders)
+	example := document.Constitution.Finders[0]
+	check.Equal(t, f.Nodes[0].Document().Constitution.Finders, []string{own, example})
 }
