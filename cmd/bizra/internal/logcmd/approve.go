@@ -117,9 +117,9 @@ arguments. If the agent replaces its request, the old ID no longer works.
 
 With an ID, the command shows the call and signs your approval with your approver key. The agent can
 then retry the call once within an hour, or, unless it is a payment, any number of times during the
---for period. --deny signs a rejection instead: for one day, the agent receives your --reason whenever
-it retries the call. The reason of an approval or a rejection is stored as an erasable attachment, and
-shown by "bizra log show".
+--for period. --deny signs a rejection instead: for one day, the agent receives your --reason if it
+repeats this request. It can still make a new one. The reason of an approval or a rejection is stored
+as an erasable attachment, and shown by "bizra log show".
 
 --always creates a standing approval, so that the rule no longer requires approval in the call's
 project. From the project directory, you can pass a rule name instead of an ID. To list standing
@@ -144,7 +144,7 @@ with "ssh-add -c" so that the SSH agent prompts you on each use.`,
 	cmd.Flags().DurationVar(&opts.validFor, "for", 0, "approve all retries of the call for this duration")
 	option.Restrict(cmd, "for", &opts.validFor, fmt.Sprintf("must be greater than 0 and at most %v", approveForMax),
 		option.Between(0, approveForMax))
-	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the call for one day, even if it is already approved")
+	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the request, even if it is already approved")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the audit log; with --deny, the agent gets it too")
 	cmd.Flags().BoolVar(&opts.show, "show", false, "show the call without deciding")
 	cmd.Flags().BoolVar(&opts.always, "always", false,
@@ -273,8 +273,8 @@ func showDecided(cmd *cobra.Command, call *operate.PendingCall, decision operate
 	result := map[string]any{"id": call.ID, "call": call.Call, "decision": decision.Choice}
 	switch decision.Choice {
 	case operate.DenyCall:
-		return cli.Showf(cmd, result, "denied: %s\nFor one day, the agent cannot request approval "+
-			"for the same call.\n", what)
+		return cli.Showf(cmd, result, "denied: %s\nThis request can no longer be approved, and the agent "+
+			"cannot repeat it for one day.\n", what)
 	case operate.EndApproval:
 		return cli.Showf(cmd, result, "withdrawn: %s\nIf the agent retries the call, it will require approval "+
 			"again.\n", what)
