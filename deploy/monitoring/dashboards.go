@@ -378,9 +378,10 @@ func governance() board {
 					"Start by comparing the bizra versions they run.",
 				unit:   units.Short,
 				limits: above(1),
-				queries: []query{
-					{`max by (region, origin) (bizra_attest_refused_by{region=~"$region"})`, "{{origin}} refuses {{region}}"},
-				},
+				queries: []query{{
+					`max by (region, origin) (bizra_attest_refused_by{region=~"$region"})`,
+					"{{origin}} refuses {{region}}",
+				}},
 			},
 		},
 	}
