@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -72,6 +74,11 @@ func run(m *testing.M) int {
 		_ = os.Unsetenv(variable) // the name is valid
 	}
 
+	if err := detachTerminal(); err != nil {
+		fmt.Fprintln(os.Stderr, "detach from the terminal:", err)
+		return 1
+	}
+
 	dir, err := os.MkdirTemp("", "bizra-e2e-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -81,6 +88,18 @@ func run(m *testing.M) int {
 
 	build.dir = dir
 	return m.Run()
+}
+
+// detachTerminal gives up the controlling terminal, on which the programs would ask the developer for passphrases.
+// The process stays in the foreground process group, so Ctrl-C still stops it and its children.
+func detachTerminal() error {
+	tty, err := os.Open("/dev/tty")
+	if err != nil {
+		return nil //nolint:nilerr // there is no terminal
+	}
+	defer tty.Close()
+
+	return unix.IoctlSetInt(int(tty.Fd()), unix.TIOCNOTTY, 0)
 }
 
 // bootstrapRegion creates a region of three voters and waits until all can serve.
