@@ -93,6 +93,11 @@ func run(m *testing.M) int {
 // detachTerminal gives up the controlling terminal, on which the programs would ask the developer for passphrases.
 // The process stays in the foreground process group, so Ctrl-C still stops it and its children.
 func detachTerminal() error {
+	// A session leader would receive SIGHUP. Tests run this binary as one, on a terminal of its own.
+	if session, err := unix.Getsid(0); err != nil || session == os.Getpid() {
+		return err
+	}
+
 	tty, err := os.Open("/dev/tty")
 	if err != nil {
 		return nil //nolint:nilerr // there is no terminal
