@@ -95,8 +95,11 @@ def test_every_kind_of_function_keeps_its_behavior():
         except KeyError:
             yield "caught"
 
+    # As an argument, the event would make its whole event loop part of the call's input.
+    started = asyncio.Event()
+
     @bizra.tool("reads")
-    async def hang(started):
+    async def hang():
         started.set()
         await asyncio.Event().wait()
 
@@ -104,7 +107,8 @@ def test_every_kind_of_function_keeps_its_behavior():
         items = stream()
         assert [await anext(items), await items.asend(2), await items.athrow(KeyError())] == [1, 2, "caught"]
         await items.aclose()
-        running = asyncio.ensure_future(hang(started := asyncio.Event()))
+        running = asyncio.ensure_future(hang())
+        running.add_done_callback(lambda _: started.set())  # a denied call must fail the test, not block it
         await started.wait()
         with pytest.raises(asyncio.TimeoutError):
             await asyncio.wait_for(running, 0)
