@@ -100,7 +100,7 @@ func detachTerminal() error {
 
 	tty, err := os.Open("/dev/tty")
 	if err != nil {
-		return nil //nolint:nilerr // there is no terminal
+		return nil // there is no terminal
 	}
 	defer tty.Close()
 
