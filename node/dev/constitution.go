@@ -54,7 +54,13 @@ func (f *Federation) applyConstitution(ctx context.Context) error {
 }
 
 // addExampleFinder adds the finder of the pattern example, whose generated key the user's file does not list.
+// If the key file was deleted, it generates a new key.
 func (f *Federation) addExampleFinder(rules constitution.Constitution) (*constitution.Constitution, error) {
+	// One more finder would make a valid file invalid.
+	if len(rules.Finders) == constitution.FindersMax {
+		return &rules, nil
+	}
+
 	key, err := openKey(filepath.Join(f.Dir, fileFinderKey))
 	if err != nil {
 		return nil, err

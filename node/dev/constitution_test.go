@@ -1,6 +1,7 @@
 package dev
 
 import (
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -30,4 +31,17 @@ func TestApplyConstitution_KeepsExampleFinder(t *testing.T) {
 
 	example := document.Constitution.Finders[0]
 	check.Equal(t, f.Nodes[0].Document().Constitution.Finders, []string{own, example})
+}
+
+func TestAddExampleFinder_LeavesFullListUnchanged(t *testing.T) {
+	check.E2E(t)
+	var rules constitution.Constitution
+	for i := range constitution.FindersMax {
+		rules.Finders = append(rules.Finders, fmt.Sprintf("%064x", i))
+	}
+
+	f := &Federation{Config: Config{Dir: t.TempDir()}}
+	got := check.Must(f.addExampleFinder(rules))
+
+	check.Equal(t, got.Finders, rules.Finders)
 }
