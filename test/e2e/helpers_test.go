@@ -93,7 +93,8 @@ func run(m *testing.M) int {
 // detachTerminal gives up the controlling terminal, on which the programs would ask the developer for passphrases.
 // The process stays in the foreground process group, so Ctrl-C still stops it and its children.
 func detachTerminal() error {
-	// A session leader would receive SIGHUP. Tests run this binary as one, on a terminal of its own.
+	// Some tests start this binary again as the leader of a new session, with a pseudo-terminal that it must keep.
+	// Detaching a session leader would also send SIGHUP to it.
 	if session, err := unix.Getsid(0); err != nil || session == os.Getpid() {
 		return err
 	}

@@ -175,7 +175,8 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 }
 
 // noteStoppedCall warns if a session's latest call was held or denied. Such a call is not a step of the session, so the
-// bundle is for an earlier one. The warning is omitted if the user is not a reader, or the node's index lags behind.
+// bundle is for an earlier one. The warning is omitted if the user is not a reader, or if the node's call index does
+// not catch up within [callsTimeout].
 func (opts *bundleOptions) noteStoppedCall(cmd *cobra.Command) {
 	if opts.state || opts.backup != "" {
 		return

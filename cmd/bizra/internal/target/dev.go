@@ -54,7 +54,7 @@ func (c *Choice) UseDevVoters() {
 func DefaultDevLogin(cmd *cobra.Command) string { return new(Options).findDevLogin(cmd.Context()) }
 
 // UnusedDevLogin returns the login of a running `bizra dev` if a command uses another region by default, or else "".
-// That happens on a machine with `bizra up` or a server. Both take precedence, even while they are stopped.
+// The region of `bizra up` or of a local server takes precedence over `bizra dev`, even while it is stopped.
 func UnusedDevLogin(cmd *cobra.Command) string {
 	token, _ := cmd.Flags().GetString(TokenFlag)
 	opts := Options{Choice: ChoiceOf(cmd), Token: token}
