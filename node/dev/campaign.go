@@ -46,7 +46,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 			return err
 		}
 
-		known, err := f.clients[next].Passages(ctx, f.Document.Constitution.Finders)
+		known, err := f.clients[next].Passages(ctx, f.Nodes[0].Document().Constitution.Finders)
 		if err != nil {
 			return err
 		}

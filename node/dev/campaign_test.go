@@ -3,10 +3,13 @@ package dev
 import (
 	"context"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -14,14 +17,27 @@ import (
 func TestCampaign_SpreadsPatternToOtherRegion(t *testing.T) {
 	check.E2E(t)
 	dir := t.TempDir()
-	doc, err := Open(dir, 2, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	f, err := Start(t.Context(), Config{Dir: dir, Document: doc, HTTP: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
+
+	checkCampaign(t, Config{Dir: dir, Document: check.Must(Open(dir, 2, 1))})
+}
+
+func TestCampaign_UsesFinderOfAdoptedConstitution(t *testing.T) {
+	check.E2E(t)
+	dir := t.TempDir()
+	document := check.Must(Open(dir, 2, 1))
+
+	// The adopted constitution then lists a different finder than the first one.
+	check.NoError(t, os.Remove(filepath.Join(dir, fileFinderKey)))
+
+	checkCampaign(t, Config{Dir: dir, Document: document, Constitution: check.Must(constitution.Default())})
+}
+
+// checkCampaign starts a federation, and checks that the campaign ends with a held call in region b.
+func checkCampaign(t *testing.T, cfg Config) {
+	t.Helper()
+	cfg.HTTP = loopback + ":0"
+	cfg.Log = slog.New(slog.DiscardHandler)
+	f := check.Must(Start(t.Context(), cfg))
 	t.Cleanup(func() { _ = f.Close() })
 
 	ctx, stop := context.WithTimeout(t.Context(), check.Patience)

@@ -126,7 +126,7 @@ type Config struct {
 	User     string // name of the user, who owns the login's agent and approves its calls; "" means "you"
 	Log      *slog.Logger
 
-	// Constitution replaces the active one, unless it is nil. The example's finder is added to it.
+	// Constitution replaces the active one, unless it is nil. The example's finder is added if there is room.
 	Constitution *constitution.Constitution
 }
 

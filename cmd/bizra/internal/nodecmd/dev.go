@@ -63,8 +63,8 @@ paste the "export" line that the command prints. Your agent and your approvals o
 recorded under your user name.
 
 With --constitution, the regions adopt the file at startup if it differs from the active constitution.
-Whatever the file says, unknown agents can still register, and the regions still trust the example
-agent that reports prompt injections with --traffic. Without the flag, the active constitution is kept.
+Unknown agents can still register, whatever the file says. If its list of finders has room, the example
+agent that reports prompt injections is added. Without the flag, the active constitution is kept.
 
 With --tree, two child federations, east and west, anchor their ledgers in region a. They have one
 voter per region.
