@@ -206,7 +206,7 @@ func End(ex *module.Exec, from *registry.Sender, act *Action, out *outcome.Detai
 
 	out.Ends = call.Entry
 
-	// A withdrawal leaves no record, so the agent can request again. A rejection stays, and denies the call for a day.
+	// A withdrawal leaves no record, so the agent can request again. A rejection blocks the call ID for a day.
 	if withdraws {
 		ex.Tx.Delete(requestKey(agent, call.Call))
 		return nil

@@ -25,8 +25,8 @@ import (
 //	   ├───────────┴──► rejected ──► gone after a day
 //	   └──────────────► expired ───► gone after a day
 //
-// A call can request approval again only once its request is gone. Its agent can withdraw a request that is pending or
-// approved.
+// A call ID can be used for a new request only once its request is gone. Its agent can withdraw a request that is
+// pending or approved.
 
 // Limits on the requests of one agent and its instances. Further requests are denied instead of evicting old ones, so
 // that a flood of calls can push out neither a pending call nor a rejection.

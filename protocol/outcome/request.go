@@ -3,8 +3,8 @@ package outcome
 // RequestState is the state of an approval request.
 type RequestState string
 
-// Approval request states. Rejected and expired are final for a day: the same call is denied without creating a new
-// request.
+// Approval request states. Rejected and expired are final for a day: the same call ID is denied without creating a
+// new request.
 const (
 	RequestPending  RequestState = "waiting"
 	RequestApproved RequestState = "approved" // the approval can still be used

@@ -235,7 +235,7 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 	return grant
 }
 
-// Reject denies a call for one day and revokes its approval, if any. The reason, which may be empty, is shown to the
+// Reject ends a call's request and revokes its approval, if any. The reason, which may be empty, is shown to the
 // agent. It is safe to retry. If the region rejects the action, for example because the call has already run, Reject
 // returns a receipt and a nil error; check the Err method of [outcome.Receipt].
 func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*outcome.Receipt, error) {

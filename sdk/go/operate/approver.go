@@ -265,7 +265,7 @@ const (
 	ApproveOnce   Choice = "once"   // approve one attempt, within [OneTimeApprovalTTL]
 	ApproveFor    Choice = "for"    // approve all attempts for a limited time
 	ApproveAlways Choice = "always" // approve one attempt, and always approve its rule in [PendingCall.Project]
-	DenyCall      Choice = "deny"   // reject it for a day
+	DenyCall      Choice = "deny"   // reject its request
 	ReportCall    Choice = "report" // reject it, and report its [PendingCall.Excerpt] as an injection
 	EndApproval   Choice = "end"    // withdraw a local call's request or approval; the agent may request it again
 	RevealCall    Choice = "reveal" // show arguments hidden from the workstation key, which agents can use
