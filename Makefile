@@ -14,8 +14,8 @@ LDFLAGS := -s -w -X main.version=$(VERSION)
 # The compiler and the linker collect garbage only near 1 GiB, which saves CPU time. Their output is the same.
 FAST_COMPILER := -toolexec 'env GOGC=off GOMEMLIMIT=1GiB'
 
-# A package whose tests take longer is assumed to hang.
-TEST_TIMEOUT ?= 30m
+# A package whose tests take longer is assumed to hang. On two slow, busy cores, test/e2e takes about half of it.
+TEST_TIMEOUT ?= 60m
 # More flags for `go test`, such as -count=1 or -v.
 TEST_FLAGS ?=
 # The first tier skips every test of these packages, so it does not build their test binaries. test/repo checks the list.

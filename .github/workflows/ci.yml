@@ -48,7 +48,7 @@ jobs:
           - {name: coverage of 90 %, steps: check-cover}
           - {name: "FATE, SNR and Gini gates", steps: check-gates}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 90
     steps:
       - *checkout
       - *go

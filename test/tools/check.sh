@@ -7,7 +7,7 @@ export GO=${GO:-go}
 export BIZRA_E2E=1
 name=${1:?usage: test/tools/check.sh NAME [FLAG…]}
 shift
-timeout=${TEST_TIMEOUT:-30m}
+timeout=${TEST_TIMEOUT:-60m}
 read -ra test_flags <<<"${TEST_FLAGS:-}"
 mkdir -p bin
 
