@@ -488,11 +488,13 @@ func TestServe_DeniesBundleUntilCallIsAllowed(t *testing.T) {
 
 		send(beginLine("s", "c", "t", "{}"))
 		send(bundle)
-		wantContains(t, out.String(), "is not running")
 
 		<-time.After(2 * time.Second)
 		send(bundle)
 		wait()
-		wantContains(t, out.String(), `"decision":"bundle"`)
+
+		before, after, _ := strings.Cut(out.String(), `"decision":"allow"`)
+		wantContains(t, before, "is not running")
+		wantContains(t, after, `"decision":"bundle"`)
 	})
 }
