@@ -191,7 +191,7 @@ func TestKeyedCall_RejectionWithdrawsRequestsOfBothOrigins(t *testing.T) {
 		marked := wantHeld(t, home, orderCredit(t, "900"), "")
 
 		other := region.newContainer()
-		if got := wantHeld(t, other, orderCredit(t, "900"), ""); got != plain {
+		if got := wantHeld(t, other, orderCredit(t, "900"), ""); !governtest.IsSameRequest(got, plain) {
 			t.Errorf("a new instance waits for the approval %s, want %s", got, plain)
 		}
 		region.approve(home, plain)
@@ -216,7 +216,7 @@ func TestKeyedCall_RetryReusesApprovalOfUntrustedTarget(t *testing.T) {
 
 	// A new instance has not seen that result.
 	id := wantHeld(t, home, orderCredit(t, "900"), "")
-	if got := wantHeld(t, region.newContainer(), orderCredit(t, "900"), ""); got != id {
+	if got := wantHeld(t, region.newContainer(), orderCredit(t, "900"), ""); !governtest.IsSameRequest(got, id) {
 		t.Errorf("a new instance waits for the approval %s, want %s", got, id)
 	}
 

@@ -96,7 +96,7 @@ func TestRequest_ShowsArgumentsWithoutSecrets(t *testing.T) {
 		if !isWhole || strings.Contains(shown, governtest.LeakedToken[8:]) || strings.Contains(shown, "hunter2") {
 			t.Errorf("the approver reads %.300s, want all but the secrets", shown)
 		}
-		if wantHeld(t, home, call(amount, governtest.LeakedToken+"x"), "") == id {
+		if governtest.IsSameRequest(wantHeld(t, home, call(amount, governtest.LeakedToken+"x"), ""), id) {
 			t.Error("a call with another secret has the same id")
 		}
 	}

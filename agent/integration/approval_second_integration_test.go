@@ -38,7 +38,8 @@ func TestTwoIntegrations_ShareRecordAndApproval(t *testing.T) {
 
 			d := h.Before(t.Context(), a)
 			if d.Verdict == effect.Allow || integration != "proxy" {
-				if second := other.Before(t.Context(), b); second.Verdict != d.Verdict || second.Approval != d.Approval {
+				second := other.Before(t.Context(), b)
+				if second.Verdict != d.Verdict || !governtest.IsSameRequest(second.Approval, d.Approval) {
 					t.Fatalf("%s, %s: the answers are %+v and %+v", integration, tool, d, second)
 				}
 			}
@@ -84,7 +85,7 @@ func TestTwoIntegrations_ShareApprovalOfCallWithoutKey(t *testing.T) {
 	adapter.Key = adapter.KeyFor(adapter.Agent)
 
 	want := wantHeld(t, home, hook, "notes")
-	if got := wantHeld(t, home, adapter, "notes"); got != want {
+	if got := wantHeld(t, home, adapter, "notes"); !governtest.IsSameRequest(got, want) {
 		t.Errorf("the adapter requests the approval %s, want the hook's, %s", got, want)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/sidecar"
@@ -254,7 +255,7 @@ func TestContainer_ApprovalSurvivesRestartAndRotation(t *testing.T) {
 	check.NoError(t, err)
 	check.NoError(t, receipt.Err())
 
-	if got := attempt(region.invite("others")); got.Approval == "" || got.Approval == id {
+	if got := attempt(region.invite("others")); got.Approval == "" || governtest.IsSameRequest(got.Approval, id) {
 		t.Errorf("with another invitation: %+v, want that it waits under another id", got)
 	}
 

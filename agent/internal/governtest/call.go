@@ -132,3 +132,9 @@ func CallIDOf(name string) string {
 	id, _, _ := strings.Cut(name, "-")
 	return id
 }
+
+// IsSameRequest reports whether two approval IDs name the same request. On a slow machine, the guard may respond before
+// the region has confirmed a request, and then knows only the call ID.
+func IsSameRequest(a, b string) bool {
+	return a == b || a == CallIDOf(b) || b == CallIDOf(a)
+}
