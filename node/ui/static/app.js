@@ -28,7 +28,9 @@ function show(next, live) {
     if (live && part.id === 'log') for (const row of $$('tbody tr', is)) row.classList.toggle('new', !document.getElementById(row.id))
     const scrolled = part.firstElementChild?.scrollTop
     const fold = $('details[id] > summary:focus', part)?.parentElement.id
+    const link = $('a:focus', part)?.href
     part.replaceWith(is)
+    if (live && link) $$('a', is).find(a => a.href === link)?.focus({ preventScroll: true })
     if (fold) $(`#${CSS.escape(fold)} > summary`)?.focus({ preventScroll: true })
     if (live && scrolled) is.firstElementChild.scrollTop = scrolled
   }

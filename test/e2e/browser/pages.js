@@ -283,6 +283,12 @@ const tasks = {
     await page.keyboard.press('Escape')
     await page.waitForSelector('.call', { hidden: true })
 
+    // A link keeps the focus when an update replaces it. The attribute makes the next update do so.
+    await page.goto(address + '/calls')
+    await page.$eval('#say a', link => { link.dataset.old = ''; link.focus() })
+    await page.waitForSelector('#say a[data-old]', { hidden: true })
+    check(await page.$('#say a:focus'), 'an update has taken the focus from a link')
+
     await page.goto(address + '/network')
     await until(page, 'h1', 'Everything is healthy')
     check(!await page.$('#node-eu-reader'), 'the network has a read replica before it joined')
