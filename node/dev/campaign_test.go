@@ -26,7 +26,7 @@ func TestCampaign_UsesFinderOfAdoptedConstitution(t *testing.T) {
 	dir := t.TempDir()
 	document := check.Must(Open(dir, 2, 1))
 
-	// The adopted constitution then lists a different finder than the first one.
+	// Start generates a new key, which only the adopted constitution lists.
 	check.NoError(t, os.Remove(filepath.Join(dir, fileFinderKey)))
 
 	checkCampaign(t, Config{Dir: dir, Document: document, Constitution: check.Must(constitution.Default())})

@@ -63,8 +63,9 @@ paste the "export" line that the command prints. Your agent and your approvals o
 recorded under your user name.
 
 With --constitution, the regions adopt the file at startup if it differs from the active constitution.
-Unknown agents can still register, whatever the file says. If its list of finders has room, the example
-agent that reports prompt injections is added. Without the flag, the active constitution is kept.
+Without the flag, they keep the active one. Unknown agents can register, whatever the file says. The
+regions also trust the example agent's reports of prompt injections, unless the file's "finders" list
+is full.
 
 With --tree, two child federations, east and west, anchor their ledgers in region a. They have one
 voter per region.
