@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -148,15 +149,21 @@ func (f *federation) regionOf(work load, client int) *region {
 	return regions[sdk%len(regions)]
 }
 
-// connect replaces the SDK instances and event streams of the previous round. The SDK has its default settings.
+// clientConfig returns the SDK's default settings, except that retries are limited by time. The loads saturate a
+// region, so it may throttle one request more often than the default allows. That time counts as latency.
+func clientConfig(url string) client.Config {
+	return client.Config{URLs: []string{url}, RetriesMax: math.MaxInt, RetryFor: patience}
+}
+
+// connect replaces the SDK instances and event streams of the previous round.
 func (f *federation) connect(ctx context.Context, work load) error {
 	f.disconnect()
 
 	for c := range work.sdks() {
-		sdk, err := client.New(client.Config{
-			URLs:         []string{f.regionOf(work, c).clientURL()},
-			WaitAttested: work.AwaitsFinality && !f.await,
-		})
+		cfg := clientConfig(f.regionOf(work, c).clientURL())
+		cfg.WaitAttested = work.AwaitsFinality && !f.await
+
+		sdk, err := client.New(cfg)
 		if err != nil {
 			return err
 		}

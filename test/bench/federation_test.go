@@ -1,11 +1,17 @@
 package main
 
 import (
+	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/program"
 )
@@ -116,5 +122,32 @@ func TestBaseline_ReceivesSameRequests(t *testing.T) {
 	want := latestCalls(t, b.bizra, requests)
 	if !slices.Equal(got, want) {
 		t.Errorf("the baseline received the calls\n%q, want\n%q", got, want)
+	}
+}
+
+func TestClientConfig_OutlastsThrottling(t *testing.T) {
+	const throttled = 20 // more than the SDK's default number of retries
+
+	var requests atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		if requests.Add(1) <= throttled {
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+		fmt.Fprintln(w, "{}")
+	}))
+	defer server.Close()
+
+	cfg := clientConfig(server.URL)
+	cfg.BackoffMin = time.Microsecond
+	cfg.BackoffMax = time.Microsecond
+	sdk, err := client.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sdk.Close()
+
+	if _, err := sdk.Status(t.Context()); err != nil {
+		t.Errorf("after %d throttled requests: %v", requests.Load(), err)
 	}
 }
