@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -31,7 +32,7 @@ func TestRequest_RecordsEachWaitingSessionOnce(t *testing.T) {
 	id := wantHeld(t, workstation, inSession("a"), "")
 	request := region.findRequest(workstation, id)
 	for _, session := range []string{"a", "b", "b", "a", "b"} {
-		wantHeld(t, workstation, inSession(session), id)
+		wantHeld(t, workstation, inSession(session), wire.RequestName(request.Call, request.Entry))
 	}
 	if steps := region.countSteps(workstation); steps != 2 || len(governtest.LogLines(t, workstation)) != 2 {
 		t.Fatalf("two sessions made %d entries and %d lines, want two of each", steps, len(governtest.LogLines(t, workstation)))

@@ -235,9 +235,9 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 	return grant
 }
 
-// Reject ends a call's request and revokes its approval, if any. The reason, which may be empty, is shown to the
-// agent. It is safe to retry. If the region rejects the action, for example because the call has already run, Reject
-// returns a receipt and a nil error; check the Err method of [outcome.Receipt].
+// Reject ends a call's request, blocks its call ID for a day, and revokes its approval, if any. The reason, which may
+// be empty, is shown to the agent. It is safe to retry. If the region rejects the action, for example because the call
+// has already run, Reject returns a receipt and a nil error; check the Err method of [outcome.Receipt].
 func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*outcome.Receipt, error) {
 	data := map[string]any{"agent_id": r.AgentID, "call": r.Call, "request": r.Entry, "reason": reason}
 	payload, err := newPayload(action.ApprovalEnd, data)
