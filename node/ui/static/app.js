@@ -18,6 +18,8 @@ let paused = false
 // New rows must not move the text that the user is reading.
 const reads = log => paused || scrollY > 300 || log.contains(document.activeElement) || !getSelection().isCollapsed
 const busy = part => part.id === 'log' ? reads(part) : part.contains(document.activeElement) && document.activeElement.matches('input, textarea, .facet summary, details:not([id]) > summary, .menu a')
+// Two cards can link to the same page. The focus must not move from one to the other.
+const isSameLink = (a, b) => a.href === b.href && a.closest('[id]').id === b.closest('[id]').id
 
 function show(next, live) {
   document.title = next.title
@@ -28,9 +30,9 @@ function show(next, live) {
     if (live && part.id === 'log') for (const row of $$('tbody tr', is)) row.classList.toggle('new', !document.getElementById(row.id))
     const scrolled = part.firstElementChild?.scrollTop
     const fold = $('details[id] > summary:focus', part)?.parentElement.id
-    const link = $('a:focus', part)?.href
+    const link = $('a:focus', part)
     part.replaceWith(is)
-    if (live && link) $$('a', is).find(a => a.href === link)?.focus({ preventScroll: true })
+    if (live && link) $$('a', is).find(a => isSameLink(a, link))?.focus({ preventScroll: true })
     if (fold) $(`#${CSS.escape(fold)} > summary`)?.focus({ preventScroll: true })
     if (live && scrolled) is.firstElementChild.scrollTop = scrolled
   }

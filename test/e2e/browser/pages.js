@@ -286,8 +286,21 @@ const tasks = {
     // A link keeps the focus when an update replaces it. The attribute makes the next update do so.
     await page.goto(address + '/calls')
     await page.$eval('#say a', link => { link.dataset.old = ''; link.focus() })
+    await page.evaluate(() => document.dispatchEvent(new Event('visibilitychange'))) // a new stream sends an update
     await page.waitForSelector('#say a[data-old]', { hidden: true })
     check(await page.$('#say a:focus'), 'an update has taken the focus from a link')
+
+    // Two cards link to the same rule, and the second one has the focus.
+    const focusedCard = await page.$eval('#say', part => {
+      const next = document.cloneNode(true)
+      const cards = '<p id="first"><a href="/governance">rule</a></p><p id="second"><a href="/governance">rule</a></p>'
+      part.innerHTML = cards
+      next.getElementById('say').innerHTML = cards + 'changed'
+      part.querySelector('#second a').focus()
+      window.show(next, true)
+      return document.activeElement.parentElement.id
+    })
+    check(focusedCard === 'second', `an update has moved the focus from the second card to "${focusedCard}"`)
 
     await page.goto(address + '/network')
     await until(page, 'h1', 'Everything is healthy')
