@@ -149,8 +149,8 @@ func (f *federation) regionOf(work load, client int) *region {
 	return regions[sdk%len(regions)]
 }
 
-// clientConfig returns the SDK's default settings, except that retries are limited by time. The loads saturate a
-// region, so it may throttle one request more often than the default allows. That time counts as latency.
+// clientConfig returns the SDK's default settings, except that retries are limited by time. A saturated region
+// can throttle the same request until the default number of retries is used up. The retries count as latency.
 func clientConfig(url string) client.Config {
 	return client.Config{URLs: []string{url}, RetriesMax: math.MaxInt, RetryFor: patience}
 }
