@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -40,6 +41,8 @@ type assembledHost struct {
 	swarm      *swarm.Swarm
 	resolver   *dnsResolver
 	closeParts func() error
+
+	peerManager atomic.Pointer[PeerManager] // knows the voters' addresses; nil until [NewPeerManager]
 }
 
 func (h *assembledHost) Close() error { return h.closeParts() }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
-	ma "github.com/multiformats/go-multiaddr"
 )
 
 const (
@@ -82,12 +81,6 @@ func (pm *PeerManager) currentTargets(now time.Time) *dialTargets {
 		for _, region := range regions {
 			targets.foreignVoters = append(targets.foreignVoters, pm.foreignDialOrder(region, voters[region], own))
 		}
-	}
-
-	for _, id := range targets.voters {
-		// A read replica stays connected to one voter only, but must be able to open a stream to whichever is the
-		// leader.
-		pm.network.addTempAddresses(id, func() []ma.Multiaddr { return pm.knownAddresses(id) })
 	}
 
 	pm.targets = targets

@@ -48,8 +48,6 @@ func (w *fakeNetwork) setProtected(peer.ID, bool) {}
 
 func (w *fakeNetwork) isInUse(peer.ID, ...protocol.ID) bool { return false }
 
-func (w *fakeNetwork) addTempAddresses(peer.ID, func() []ma.Multiaddr) {}
-
 func (w *fakeNetwork) identify(context.Context, []ma.Multiaddr, func(peer.AddrInfo)) {}
 
 func (w *fakeNetwork) sortObservedFirst(_ peer.ID, said []string) []string { return said }

@@ -8,7 +8,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 	ma "github.com/multiformats/go-multiaddr"
@@ -23,10 +22,6 @@ type peerNetwork interface {
 	isConnected(p peer.ID) bool
 	isInUse(p peer.ID, except ...protocol.ID) bool
 	sortObservedFirst(p peer.ID, addresses []string) []string
-
-	// addTempAddresses gives libp2p addresses to dial when a stream to p is opened. It does nothing if libp2p already
-	// knows some.
-	addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr)
 	setProtected(p peer.ID, on bool)
 	callJoin(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error)
 	ping(ctx context.Context, p peer.ID) error
@@ -41,13 +36,6 @@ func (n hostNetwork) ownAddresses() []string { return OwnAddresses(n.host) }
 
 func (n hostNetwork) sortObservedFirst(p peer.ID, addresses []string) []string {
 	return sortObservedFirst(n.host, p, addresses)
-}
-
-// addTempAddresses gives libp2p addresses to dial when a stream to p is opened, unless it already knows some.
-func (n hostNetwork) addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr) {
-	if len(n.host.Peerstore().Addrs(p)) == 0 {
-		n.host.Peerstore().AddAddrs(p, addrs(), peerstore.TempAddrTTL)
-	}
 }
 
 // setProtected sets whether libp2p's connection manager must keep the peer's connections when it trims others.

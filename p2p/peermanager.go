@@ -160,13 +160,19 @@ type peerState struct {
 
 func (s *peerState) hasHandshake() bool { return !s.handshakeAt.IsZero() }
 
-// NewPeerManager starts a peer manager. It serves [ProtocolJoin] on the host.
+// NewPeerManager starts a peer manager. It serves [ProtocolJoin] on the host, and lets the host dial any voter of the
+// federation by its peer ID.
 func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager, error) {
 	pm := newPeerManager(a, cfg, hostNetwork{h})
 	pm.host = h
 	if err := pm.setBootstrap(cfg.Bootstrap); err != nil {
 		pm.cancel()
 		return nil, fmt.Errorf("bootstrap addresses: %w", err)
+	}
+
+	// A simulated host needs no lookup, because it dials by peer ID.
+	if assembled, ok := h.(*assembledHost); ok {
+		assembled.peerManager.Store(pm)
 	}
 
 	join := &joinServer{

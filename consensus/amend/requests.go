@@ -234,7 +234,6 @@ func (r *Requester) Send(ctx context.Context) {
 	for _, region := range regions {
 		for _, voter := range r.Access.ForeignVoters(region) {
 			calls.Go(func() error {
-				p2p.AddressRecorder(r.Host)(voter, r.Access.ListedAddresses(voter))
 				err := SendRequest(ctx, r.Host, voter, r.Request)
 
 				mu.Lock()
