@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
@@ -259,7 +260,8 @@ func (d *Driver) finishExchange(exchange *ownExchange) error {
 
 // sendRequest sends a request to a voter, and returns the response. Its messages are not verified yet.
 func (d *Driver) sendRequest(to peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
-	ctx, cancel := progress.WithTimeout(d.ctx, exchangeTimeout)
+	// Exchanges have their own retry schedule. After an outage, libp2p's dial backoff would block them for minutes.
+	ctx, cancel := progress.WithTimeout(network.WithForceDirectDial(d.ctx, "no backoff"), exchangeTimeout)
 	defer cancel()
 
 	var response attest.Exchange

@@ -13,6 +13,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -20,6 +21,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testhosts"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -123,6 +125,24 @@ func TestExchange_LeavesSilentVoterBeforeTimeout(t *testing.T) {
 			t.Errorf("the client waited %v, want one retry", took)
 		}
 	})
+}
+
+// libp2p remembers failed dials for minutes after a voter is back. Only real hosts have that backoff.
+func TestExchange_IgnoresDialBackoff(t *testing.T) {
+	check.E2E(t)
+
+	nodes := testhosts.New(t, 1, 1).Nodes
+	from, to := nodes[0].Host, nodes[1].Host
+	for range 20 { // reaches libp2p's maximum of five minutes
+		from.Network().(*swarm.Swarm).Backoff().AddBackoff(to.ID(), to.Addrs()[0])
+	}
+
+	// The request fails in any case, because that host serves no exchanges.
+	driver := &Driver{ctx: t.Context(), cfg: Config{Host: from}}
+	_, err := driver.sendRequest(to.ID(), &attest.Exchange{})
+	if errors.Is(err, swarm.ErrDialBackoff) {
+		t.Errorf("the request ended with %q, want a new dial", err)
+	}
 }
 
 // A region that is not needed for the quorum must still get the latest checkpoint once it has responded.
