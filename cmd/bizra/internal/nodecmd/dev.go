@@ -62,10 +62,9 @@ login only if nothing else selects a region. After "bizra up" or "bizra login", 
 paste the "export" line that the command prints. Your agent and your approvals of its calls are
 recorded under your user name.
 
-With --constitution, the regions adopt the file at startup if it differs from the active constitution.
-Without the flag, they keep the active one. Unknown agents can register, whatever the file says. The
-regions also trust the example agent's reports of prompt injections, unless the file's "finders" list
-is full.
+With --constitution, every region adopts your rules at startup, and keeps them across restarts. Two
+settings are added to yours: unknown agents can register, and the example agent can report prompt
+injections (unless your "finders" list is full).
 
 With --tree, two child federations, east and west, anchor their ledgers in region a. They have one
 voter per region.
