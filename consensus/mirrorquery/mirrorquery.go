@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -120,7 +121,8 @@ func (s *Service) Proof(
 // each response to handle, one at a time, with the regions that list its sender. If handle returns true, the remaining
 // calls are canceled, but responses that have already arrived may still follow.
 func (s *Service) queryAllVoters(ctx context.Context, req *request, handle func(regions []string, res *response) bool) {
-	ctx, cancel := progress.WithTimeout(ctx, queryTimeout)
+	// Bypass libp2p's dial backoff, which would skip a voter for minutes after an outage.
+	ctx, cancel := progress.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), queryTimeout)
 	defer cancel()
 
 	var calls sync.WaitGroup
