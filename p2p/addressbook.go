@@ -29,8 +29,9 @@ const (
 	peerIDTextMax = 128
 )
 
-// AddressBook stores the known addresses of nodes, and can persist them in a file. The addresses are only hints: a peer
-// proves its identity when it connects. Its methods are safe for concurrent use.
+// AddressBook stores the known addresses of nodes, and can persist them in a file. An address is confirmed if this
+// node has used it or the peer has sent it, and otherwise a hint. In both cases, the peer proves its identity when it
+// connects. The methods are safe for concurrent use.
 type AddressBook struct {
 	path string // "" keeps the book in memory
 
@@ -41,6 +42,7 @@ type AddressBook struct {
 
 type bookEntry struct {
 	addresses []string  // best first, at most AddressesMax
+	confirmed int       // the number of leading addresses that are confirmed
 	lastSeen  time.Time // when the peer was last connected, or mentioned by another node
 }
 
@@ -76,11 +78,13 @@ func (b *AddressBook) load() error {
 type bookPeer struct {
 	id         string
 	addresses  []string
+	confirmed  int64
 	seenMillis int64
 }
 
 func (p *bookPeer) fields(m *pci.Fields) {
 	m.Texts("addresses", &p.addresses, AddressesMax, AddressBytesMax)
+	m.Int("confirmed", &p.confirmed)
 	m.Text("id", &p.id, peerIDTextMax)
 	m.Int("seen_ms", &p.seenMillis)
 }
@@ -114,7 +118,12 @@ func (b *AddressBook) parse(data []byte) error {
 		if err != nil {
 			return err
 		}
-		b.peers[id] = bookEntry{filterDialable(p.addresses, nil), time.UnixMilli(p.seenMillis)}
+
+		addresses := filterDialable(p.addresses, nil)
+		if p.confirmed < 0 || p.confirmed > int64(len(addresses)) {
+			return fmt.Errorf("%v has %d confirmed addresses out of %d", id, p.confirmed, len(addresses))
+		}
+		b.peers[id] = bookEntry{addresses, int(p.confirmed), time.UnixMilli(p.seenMillis)}
 	}
 
 	return nil
@@ -127,7 +136,7 @@ func (b *AddressBook) encode() []byte {
 	var peers []bookPeer
 	for _, id := range slices.Sorted(maps.Keys(b.peers)) {
 		e := b.peers[id]
-		peers = append(peers, bookPeer{id.String(), e.addresses, e.lastSeen.UnixMilli()})
+		peers = append(peers, bookPeer{id.String(), e.addresses, int64(e.confirmed), e.lastSeen.UnixMilli()})
 	}
 	b.dirty = false
 	return pci.AppendObject(nil, func(m *pci.Fields) { bookFields(m, &peers) })
@@ -156,7 +165,7 @@ func (b *AddressBook) Save() (wrote bool, err error) {
 // Learn appends addresses of p that a third node has reported, and reports whether any of them is new. If the book is
 // full, it evicts the least recently seen peer.
 func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
-	return b.updateAddresses(p, func(known []string) []string {
+	return b.updateAddresses(p, func(known []string, confirmed int) ([]string, int) {
 		unknown := slices.DeleteFunc(filterDialable(addresses, known), func(a string) bool {
 			return slices.Contains(known, a)
 		})
@@ -165,34 +174,39 @@ func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
 		reserved := min(len(known), AddressesMax/2)
 		added := min(len(unknown), AddressesMax-reserved)
 		kept := min(len(known), AddressesMax-added)
-		return slices.Concat(known[:kept], unknown[:added])
+		return slices.Concat(known[:kept], unknown[:added]), min(confirmed, kept)
 	})
 }
 
 // Confirm stores addresses that this node has used or that p has sent itself, ahead of all others. It reports whether
 // any of them is new.
 func (b *AddressBook) Confirm(p peer.ID, addresses []string) (hasNew bool) {
-	return b.updateAddresses(p, func(known []string) []string {
-		return filterDialable(slices.Concat(addresses, known), known)
+	return b.updateAddresses(p, func(known []string, confirmed int) ([]string, int) {
+		leading := filterDialable(slices.Concat(addresses, known[:confirmed]), known)
+		all := slices.Concat(leading, known[confirmed:])
+		return filterDialable(all, all), len(leading)
 	})
 }
 
-// updateAddresses replaces a peer's addresses with the result of update, and marks the peer as seen. It reports whether
-// any address is new.
-func (b *AddressBook) updateAddresses(p peer.ID, update func(known []string) []string) (hasNew bool) {
+// updateAddresses replaces a peer's addresses, and the number of confirmed ones, with the results of update. It marks
+// the peer as seen, and reports whether any address is new.
+func (b *AddressBook) updateAddresses(
+	p peer.ID, update func(known []string, confirmed int) ([]string, int),
+) (hasNew bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
 	known, exists := b.peers[p]
-	merged := update(known.addresses)
+	merged, confirmed := update(known.addresses, known.confirmed)
 	if len(merged) == 0 && !exists {
 		return false
 	}
 
 	e := b.entryOrMakeRoom(p)
-	b.dirty = b.dirty || !slices.Equal(merged, e.addresses)
+	b.dirty = b.dirty || confirmed != e.confirmed || !slices.Equal(merged, e.addresses)
 	hasNew = slices.ContainsFunc(merged, func(a string) bool { return !slices.Contains(e.addresses, a) })
 	e.addresses = merged
+	e.confirmed = confirmed
 	e.lastSeen = time.Now()
 	b.peers[p] = e
 	return hasNew
@@ -229,6 +243,24 @@ func (b *AddressBook) addressStrings(p peer.ID) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.peers[p].addresses
+}
+
+// confirmedAddresses is like [AddressBook.addressStrings], but omits the hints.
+func (b *AddressBook) confirmedAddresses(p peer.ID) []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	e := b.peers[p]
+	return e.addresses[:e.confirmed]
+}
+
+// PreferredAddresses returns the confirmed addresses of a peer or, if there are none, the hints. Use it for a host
+// without a [PeerManager], where wrong hints could keep libp2p from dialing the confirmed addresses.
+func (b *AddressBook) PreferredAddresses(p peer.ID) []ma.Multiaddr {
+	if confirmed := b.confirmedAddresses(p); len(confirmed) > 0 {
+		return parseDialable(confirmed)
+	}
+	return b.Addresses(p)
 }
 
 // Peers returns all peers in the book, sorted.

@@ -39,6 +39,9 @@ func TestAddressBook_PersistsAddresses(t *testing.T) {
 	if got := fmt.Sprint(again.Addresses(p)); got != fmt.Sprint([]ma.Multiaddr{testAddr(2), testAddr(1), testAddr(3)}) {
 		t.Errorf("addresses %s: want what the peer told last, what it told before, hearsay", got)
 	}
+	if got := fmt.Sprint(again.PreferredAddresses(p)); got != fmt.Sprint([]ma.Multiaddr{testAddr(2), testAddr(1)}) {
+		t.Errorf("the preferred addresses are %s, want the two confirmed ones", got)
+	}
 	if !bytes.Equal(again.encode(), b.encode()) {
 		t.Error("it is written otherwise after it was read")
 	}
@@ -110,17 +113,19 @@ func TestAddressBook_IsBounded(t *testing.T) {
 func TestAddressBook_UnusableFile(t *testing.T) {
 	id := idOf(t, fsmtest.Key("p"))
 	entry := func(fields string) string { return `{"peers":[{` + fields + `}],"v":1}` }
-	validFields := fmt.Sprintf(`"id":%q,"addresses":["/ip4/1.2.3.4/tcp/1"],"seen_ms":1`, id.String())
+	validFields := fmt.Sprintf(`"id":%q,"addresses":["/ip4/1.2.3.4/tcp/1"],"confirmed":1,"seen_ms":1`, id.String())
 	for name, text := range map[string]string{
 		"empty":           "",
 		"cut off":         entry(validFields)[:40],
 		"another version": `{"peers":[],"v":2}`,
 		"unknown field":   entry(validFields + `,"x":1`),
-		"no identity":     entry(`"id":"x","addresses":[],"seen_ms":1`),
+		"no identity":     entry(`"id":"x","addresses":[],"confirmed":0,"seen_ms":1`),
 		"duplicate field": entry(validFields + `,"seen_ms":1`),
-		"too many addresses": entry(fmt.Sprintf(`"id":%q,"seen_ms":1,"addresses":[%s"/"]`,
+		"too many addresses": entry(fmt.Sprintf(`"id":%q,"confirmed":0,"seen_ms":1,"addresses":[%s"/"]`,
 			id.String(), strings.Repeat(`"/",`, AddressesMax))),
-		"too long": entry(validFields) + strings.Repeat(" ", BookBytesMax),
+		"too many confirmed": entry(strings.Replace(validFields, `"confirmed":1`, `"confirmed":2`, 1)),
+		"negative confirmed": entry(strings.Replace(validFields, `"confirmed":1`, `"confirmed":-1`, 1)),
+		"too long":           entry(validFields) + strings.Repeat(" ", BookBytesMax),
 	} {
 		path := filepath.Join(t.TempDir(), "peers.json")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -194,11 +199,19 @@ func TestAddressBook_Properties(t *testing.T) {
 
 			before := b.Addresses(p)
 			isConfirmed := rapid.Bool().Draw(t, "told")
+			confirmable := parseDialable(b.confirmedAddresses(p))
 			var hasNew bool
 			if isConfirmed {
+				confirmable = append(confirmable, addrs...)
 				hasNew = b.Confirm(p, addrStrings(addrs))
 			} else {
 				hasNew = b.Learn(p, addrStrings(addrs))
+			}
+
+			for _, a := range parseDialable(b.confirmedAddresses(p)) {
+				if !ma.Contains(confirmable, a) {
+					t.Fatalf("the hint %v has become confirmed", a)
+				}
 			}
 
 			after := b.Addresses(p)

@@ -41,8 +41,7 @@ type assembledHost struct {
 	swarm      *swarm.Swarm
 	resolver   *dnsResolver
 	closeParts func() error
-
-	peerManager atomic.Pointer[PeerManager] // knows the voters' addresses; nil until [NewPeerManager]
+	dialer     atomic.Pointer[dialer] // nil while the host has no [PeerManager]
 }
 
 func (h *assembledHost) Close() error { return h.closeParts() }

@@ -170,9 +170,9 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 		return nil, fmt.Errorf("bootstrap addresses: %w", err)
 	}
 
-	// A simulated host needs no lookup, because it dials by peer ID.
+	// A simulated host needs no dialer, because it dials by peer ID.
 	if assembled, ok := h.(*assembledHost); ok {
-		assembled.peerManager.Store(pm)
+		assembled.dialer.Store(&dialer{host: assembled, manager: pm})
 	}
 
 	join := &joinServer{
@@ -266,6 +266,9 @@ func (pm *PeerManager) Close() error {
 	if pm.server != nil {
 		err = pm.server.Close()
 		pm.host.Network().StopNotify(pm.notify)
+	}
+	if assembled, ok := pm.host.(*assembledHost); ok {
+		assembled.dialer.Store(nil)
 	}
 
 	pm.cancel()
@@ -489,6 +492,13 @@ func (pm *PeerManager) knownAddresses(p peer.ID) []ma.Multiaddr {
 		addrs = appendDialable(addrs, a)
 	}
 	return addrs
+}
+
+// trustedAddresses returns the addresses of a peer that no third node has chosen: the confirmed ones in the address
+// book, and those from the federation document and --join.
+func (pm *PeerManager) trustedAddresses(p peer.ID) []ma.Multiaddr {
+	listed := parseDialable(slices.Concat(pm.book.confirmedAddresses(p), pm.access.documentAddresses(p)))
+	return append(listed, pm.bootstrap[p]...)
 }
 
 // dial connects to a peer. It returns the function that records the result and the next dial time; see

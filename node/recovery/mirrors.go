@@ -210,7 +210,7 @@ func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string
 		peers[region] = access.ForeignVoters(region)
 		for _, id := range peers[region] {
 			book.Learn(id, access.ListedAddresses(id))
-			h.Peerstore().AddAddrs(id, book.Addresses(id), peerstore.PermanentAddrTTL)
+			h.Peerstore().AddAddrs(id, book.PreferredAddresses(id), peerstore.PermanentAddrTTL)
 		}
 	}
 

@@ -167,7 +167,14 @@ func (r *Recovery) findNodes(active []registry.Voter) error {
 	book := p2p.OpenAddressBook(r.dataDir.Path(datadir.FilePeers), r.cfg.Log)
 	foreign := r.foreignVoters()
 	for _, id := range book.Peers() {
-		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
+		// A voter's hints can come from a Byzantine region. A read replica's come from its own region, and may be all
+		// that it knows of a voter that has moved.
+		addrs := book.Addresses(id)
+		if r.dataDir.Votes() {
+			addrs = book.PreferredAddresses(id)
+		}
+
+		at.AddAddrs(id, addrs, peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, id) {
 			add(id, r.nameOf(id), false)
 		}
