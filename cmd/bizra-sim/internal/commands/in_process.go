@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sim"
 	"github.com/bizra/bizra/sim/measure"
 	"github.com/bizra/bizra/sim/report"
@@ -73,9 +74,13 @@ func (s *settings) simulateInProcess(cmd *cobra.Command) (*report.Report, error)
 // lineInterval is the time between two progress lines if the output is not a terminal.
 const lineInterval = 10 * time.Second
 
+// barColumns is the room that a progress line needs after its text: an ellipsis, the percentage and the bar.
+const barColumns = 20
+
 // bar shows progress: as a bar on a terminal, otherwise as a line from time to time.
 type bar struct {
 	bar      *progressbar.ProgressBar // nil if the output is not a terminal
+	columns  func() int               // the terminal's current width, or 0 if it is unknown
 	out      io.Writer
 	began    time.Time
 	lastLine time.Time
@@ -87,10 +92,20 @@ func newBar(w io.Writer) *bar {
 	if !ok || !term.IsTerminal(int(f.Fd())) || os.Getenv("TERM") == "dumb" {
 		return b
 	}
-	b.bar = progressbar.NewOptions(1, progressbar.OptionSetWriter(f), progressbar.OptionSetPredictTime(false),
+
+	b.useTerminal(func() int {
+		columns, _, _ := term.GetSize(int(f.Fd()))
+		return columns
+	})
+	return b
+}
+
+// useTerminal makes b redraw one line instead of printing new ones.
+func (b *bar) useTerminal(columns func() int) {
+	b.columns = columns
+	b.bar = progressbar.NewOptions(1, progressbar.OptionSetWriter(b.out), progressbar.OptionSetPredictTime(false),
 		progressbar.OptionClearOnFinish(),
 		progressbar.OptionSetWidth(8), progressbar.OptionSetElapsedTime(false))
-	return b
 }
 
 func (b *bar) show(p sim.Progress) {
@@ -107,6 +122,11 @@ func (b *bar) show(p sim.Progress) {
 			fmt.Fprintln(b.out, text)
 		}
 		return
+	}
+
+	// A line that wraps cannot be redrawn in place, so each update would scroll the terminal.
+	if columns := b.columns(); columns > barColumns {
+		text = format.Truncate(text, columns-barColumns)
 	}
 
 	b.bar.Describe(text)
