@@ -244,7 +244,8 @@ const tasks = {
     const [path, form] = await page.$eval('.decide', f => [new URL(f.action).pathname, [...new FormData(f)]])
     const { status } = await fetch(task.openPort + path, { method: 'POST', body: new URLSearchParams(form) })
     check(status === 405, `the open port responds to a decision with status ${status}`)
-    await Promise.all([page.waitForNavigation(), page.click('.step button')])
+    const [decided] = await Promise.all([page.waitForNavigation(), page.click('.step button')])
+    check((await decided.text()).includes('No pending approvals.'), 'the page after the decision shows the call as pending')
     await until(page, 'h2', 'Approved but not yet run')
 
     // The keyboard reaches the pages under More, from the last tab.

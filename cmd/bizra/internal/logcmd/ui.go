@@ -2,6 +2,7 @@ package logcmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -21,6 +22,7 @@ import (
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 )
 
 type uiOptions struct {
@@ -106,10 +108,30 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if approver.Open != nil {
-		cfg.Approvals = approver
+		cfg.Approvals = pageApprover{approver}
 		cfg.NoPassphrase = !keyfile.NeedsPassphrase(opts.regionKey)
 	}
 	return opts.servePages(cmd, cfg)
+}
+
+// pageApprover is an approver whose decisions appear on the next page. Pages use stale reads, so that they load without
+// a leader, but a follower applies a decision only after it was acknowledged.
+type pageApprover struct{ *operate.Approver }
+
+// Decide submits a decision, and then waits until the node has applied it.
+func (a pageApprover) Decide(
+	ctx context.Context, call *operate.PendingCall, decision operate.Decision, ask operate.Passphrase,
+) error {
+	if err := a.Approver.Decide(ctx, call, decision, ask); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, target.AttemptTimeout)
+	defer cancel()
+
+	// Any linearizable read will do. If it fails, the decision is still committed, and a live update shows it.
+	_, _, _ = a.Sender.InboxPage(ctx, client.InboxQuery{Approver: a.Public, Call: call.Call}, 1)
+	return nil
 }
 
 func (opts *uiOptions) servePages(cmd *cobra.Command, cfg ui.Config) error {
