@@ -42,7 +42,7 @@ func (r *Receipt) detailedMessage() string {
 		return "The call was allowed."
 	case r.Reason == reasonFate && r.Fate != nil:
 		return explainScores(&r.Details)
-	case r.Code == pci.RejectBudgetExceeded && r.Budget != nil:
+	case r.Reason == outcome.ReasonBudgetExceeded && r.Budget != nil:
 		return fmt.Sprintf("The session has used %d of the %d calls allowed by its %v tier. %s",
 			r.Budget.Calls, r.Budget.Limit, r.Budget.Tier, explainReason(r.Reason))
 	case r.Reason == session.ReasonStepNotAllowed, r.Reason == session.ReasonNoRunningCall:

@@ -40,6 +40,17 @@ func TestBudget_FirstProofChoosesTier(t *testing.T) {
 	}
 }
 
+// Lists show only the first sentence of a message, so it must not be about the number of calls.
+func TestBudget_ExplainsFixedTierFirst(t *testing.T) {
+	c := fsmrig.NewCaller(t)
+	c.MustAllow(nil)
+
+	receipt := c.CallExpect("budget-tier-fixed", nil, "tier", "nano")
+	if got := receipt.Message(); !strings.HasPrefix(got, "Only a session's first proof") {
+		t.Errorf("a second tier is denied with %q, want the reason first", got)
+	}
+}
+
 func TestBudget_IsNeverRefilled(t *testing.T) {
 	step := func(c *fsmrig.Caller, name string, data map[string]any) {
 		data["session"] = "s"
