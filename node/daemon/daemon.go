@@ -162,6 +162,10 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 			return usage.Errorf("--join is empty: run `bizra dev` first if you want to join a development cluster, " +
 				"or specify a voter's multiaddr or an invitation")
 		}
+		if errors.Is(err, os.ErrNotExist) {
+			return usage.Errorf("--join requires a multiaddr, an invitation code that starts with %s, "+
+				"or a file that contains such a code", connect.InvitationPrefix)
+		}
 		if errors.Is(err, connect.ErrUnexpectedMultiaddr) {
 			err = p2p.CheckTypedAddress(text)
 		}

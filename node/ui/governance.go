@@ -238,10 +238,10 @@ func scoresOf(week *wire.AverageScores, hours []wire.AverageScores) []score {
 	scores := []score{
 		{Name: "FATE", Detail: "the product, if the region measured ethics"},
 		{Name: "Fidelity", Detail: "the declaration does not contradict the call"},
-		{Name: "Accountability", Detail: "the breaker is closed, with no false click claims"},
+		{Name: "Accountability", Detail: "the breaker is closed, and no approval is falsely claimed"},
 		{Name: "Transparency", Detail: "required input was received"},
 		{Name: "Ethics", Detail: "the rule decision and the SNR"},
-		{Name: "Reputation", Detail: "0.83 with no violations"},
+		{Name: "Reputation", Detail: "an agent without violations has 0.83"},
 	}
 	values := func(s *wire.AverageScores) []*float64 {
 		return []*float64{s.Composite, s.Fidelity, s.Accountability, s.Transparency, s.Ethics, s.Reputation}

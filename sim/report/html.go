@@ -356,6 +356,7 @@ func (d *reportPage) drawTimeline() {
 
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {
 		d.Plots["nodes"] = &plot{Title: "Offline nodes", Unit: " s", Marks: marks}
+		d.Plots["nodes"].most.Y = 3 // a shorter axis would have ticks at fractions of a node
 		addLine(d.Plots["nodes"], "Down", "", d.Timeline, func(m Moment) (float64, float64) {
 			return m.At, float64(d.Nodes - m.NodesUp)
 		})

@@ -90,8 +90,8 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 	}
 	if opts.dir != "" {
 		if opts.WantsRegion() {
-			return f, usage.Errorf("--dir cannot be used with a region, which does not index directories: remove " +
-				"--node and unset BIZRA_NODE; if you are logged in, add --context none")
+			return f, usage.Errorf("--dir cannot be used with a region, which does not index directories: to search " +
+				"this machine's log, use --context none, without --node or BIZRA_NODE")
 		}
 		f.Dir, err = filepath.Abs(opts.dir)
 	}

@@ -163,6 +163,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 
 	if fed.Adopted && !cli.WantsJSON(cmd) {
 		cli.Note(cmd, "The regions have adopted %s as their constitution.", opts.constitution)
+		cli.Note(cmd, "Its hash includes the settings that `bizra dev` adds; see `bizra constitution show`.")
 	}
 
 	nodes, err := announceAll(cmd, fed)

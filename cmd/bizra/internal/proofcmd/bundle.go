@@ -80,9 +80,10 @@ The command waits until a certificate covers the entry, for up to --timeout. In 
 bundle proves a session's state only if the region has no newer certificate.
 
 Only readers (--token) and the agent that signed the entry (--key) can export a bundle. Anyone you share
-it with can read the arguments, and exported copies cannot be erased. Use --no-arguments to omit them;
-the bundle remains valid. Use --with-attachments to include all other attachments, such as descriptions
-and output. This requires the reader role, and a voter or backup as the source.`,
+it with can read the arguments, and the paths of the agent's working, project and home directories, which
+the analysis depends on. Exported copies cannot be erased. Use --no-arguments to omit both; the bundle
+remains valid. Use --with-attachments to include all other attachments, such as descriptions and output.
+This requires the reader role, and a voter or backup as the source.`,
 		Example: `  bizra bundle 7564d2… --key agent.key --out bundle.json
   bizra bundle --call 1 --out call.json
   bizra bundle 5c1e07a2b9d4 --no-arguments --out refund.json
@@ -101,8 +102,8 @@ and output. This requires the reader role, and a voter or backup as the source.`
 	option.AddBackup(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.out, "out", "", "path to the output file (default: standard output)")
 	cmd.Flags().BoolVar(&opts.withAttachments, "with-attachments", false,
-		"include all of the proof's attachments, not just the arguments")
-	cmd.Flags().BoolVar(&opts.noArguments, "no-arguments", false, "omit the tool call's arguments")
+		"include all of the proof's attachments, not just the arguments and directories")
+	cmd.Flags().BoolVar(&opts.noArguments, "no-arguments", false, "omit the tool call's arguments and directories")
 	cmd.Flags().StringVar(&opts.Key, "key", "",
 		"path to the key file of the agent that signed the entry (default: this machine's agent keys)")
 	cmd.Flags().StringVar(&opts.wait, "wait", outcome.FinalityAttested,
@@ -204,7 +205,7 @@ func (opts *bundleOptions) noteStoppedCall(cmd *cobra.Command) {
 func (opts *bundleOptions) noteSessionStep(cmd *cobra.Command, bundle *certificate.Bundle, recorded *entry.Entry) {
 	step := "the session's last step, which is not a call"
 	if recorded.Outcome.Fate != nil {
-		step = "the session's last allowed call, to " + action.Word(recorded.Tool())
+		step = "the session's last allowed call (" + action.Word(recorded.Tool()) + ")"
 	}
 	cli.Remark(cmd, "exporting entry %d, %s", recorded.Index, step)
 
@@ -344,8 +345,8 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 	ctx, cancel := cli.WithTimeout(cmd, finality.Timeout(cmd, opts.timeout, opts.waitsForRoot()))
 	defer cancel()
 
-	advice := "check the digest and --node. Some denied proofs are not recorded, in which case their receipt has no " +
-		"index"
+	advice := "check the digest or index, and --node. Some denied proofs are not recorded, in which case their " +
+		"receipt has no index"
 	if name, isCall := opts.callName(ctx, cmd, args); isCall {
 		digest, err := opts.proofOfCall(ctx, cmd, name)
 		if err != nil {

@@ -28,9 +28,9 @@ func NewCmdSession() *cobra.Command {
 	return cli.Group("session", "Manage sessions and submit steps",
 		`A session is a unit of work performed by an agent. Each step is a signed proof that is checked by the
 gates and recorded in the ledger.`,
-		`  bizra session step s1 --command 'go test ./...'
-  bizra session step s1 --previous done --to terminated
-  bizra session show s1`,
+		`  bizra session step build-17 --command 'go test ./...'
+  bizra session step build-17 --previous done --to terminated
+  bizra session show build-17`,
 		newCmdSessionOpen(), newCmdSessionStep(), newCmdSessionShow(), newCmdSessionList())
 }
 

@@ -93,12 +93,12 @@ With --ask, the call is held until an approver runs "bizra approve". The same co
 once.
 
 ` + receiptHelp,
-		Example: `  bizra session step s1 --command 'go test ./...' --tier micro
-  bizra session step s1 --previous failed --command 'git diff' --wait attested
-  bizra session step s1 --command 'make train' --description 'Train a model' --resource gpu=2
-  bizra session step s1 --key agent.key --command 'npm publish' --approver-key operators/a.key
-  bizra session step s1 --tool refund --args '{"amount":900}' --ask
-  bizra session step s1 --previous done --to terminated`,
+		Example: `  bizra session step build-17 --command 'go test ./...' --tier micro
+  bizra session step build-17 --previous failed --command 'git diff' --wait attested
+  bizra session step build-17 --command 'make train' --description 'Train a model' --resource gpu=2
+  bizra session step build-17 --key agent.key --command 'npm publish' --approver-key operators/a.key
+  bizra session step order-42 --tool refund --args '{"amount":900}' --ask
+  bizra session step build-17 --previous done --to terminated`,
 		RunE: opts.withStepSigner(opts.run),
 	}
 

@@ -82,8 +82,8 @@ Exit codes:
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.federation, "federation", "", "path to the federation document (default: from your "+
-		"login)")
+	cmd.Flags().StringVar(&opts.federation, "federation", "",
+		"path to the federation document (default: the one that \"bizra login\" has pinned)")
 	trust.AddPinFlag(cmd, &opts.pin)
 	cmd.Flags().StringVar(&opts.ledger, "ledger", "",
 		"`path` of the ledger that must contain the entry (default: any region in the federation document)")

@@ -60,7 +60,8 @@ func AddPinFlag(cmd *cobra.Command, pin *string) {
 // CheckPin returns an error unless pin is empty, or is the digest of d.
 func CheckPin(pin string, d *federation.Document) error {
 	if got := fmt.Sprintf("%x", d.Digest()); pin != "" && pin != got {
-		return fmt.Errorf("federation document does not match the trusted digest: got %s, expected %s", got, pin)
+		return fmt.Errorf("federation document does not match the trusted digest: got %s (version %d), expected %s",
+			got, d.Version, pin)
 	}
 	return nil
 }
