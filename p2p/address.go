@@ -242,10 +242,16 @@ func abbreviate(text string) string {
 	return text[:abbreviatedBytes] + "…"
 }
 
-// AddressRecorder returns a function that stores a voter's addresses in the host's peerstore for a short time, so that
-// libp2p can dial it when a stream is opened.
+// AddressRecorder returns a function that stores a voter's addresses as hints, so that the host can dial it when
+// a stream is opened. They may expire after two minutes.
 func AddressRecorder(h host.Host) func(peer.ID, []string) {
 	return func(p peer.ID, addresses []string) {
+		// In the peerstore, they could slip into a running dial of the trusted addresses.
+		if d := dialerOf(h); d != nil && d.isVoter(p) {
+			d.manager.book.Learn(p, addresses)
+			return
+		}
+
 		for _, a := range addresses {
 			if m, err := ma.NewMultiaddr(a); err == nil { // validated when the ledger entry was created
 				h.Peerstore().AddAddr(p, m, peerstore.TempAddrTTL)

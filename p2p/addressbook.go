@@ -27,11 +27,13 @@ const (
 	bookVersion   = 1
 	bookDepthMax  = 5
 	peerIDTextMax = 128
+
+	hintSlots = AddressesMax / 2 // always open to new hints, even beside AddressesMax confirmed addresses
 )
 
-// AddressBook stores the known addresses of nodes, and can persist them in a file. An address is confirmed if this
-// node has used it or the peer has sent it, and otherwise a hint. In both cases, the peer proves its identity when it
-// connects. The methods are safe for concurrent use.
+// AddressBook stores the known addresses of nodes, and can persist them in a file. An address is a hint if only a
+// third node has named it, and otherwise confirmed. In both cases, the peer proves its identity when it connects. The
+// methods are safe for concurrent use.
 type AddressBook struct {
 	path string // "" keeps the book in memory
 
@@ -41,7 +43,7 @@ type AddressBook struct {
 }
 
 type bookEntry struct {
-	addresses []string  // best first, at most AddressesMax
+	addresses []string  // best first, at most AddressesMax + hintSlots
 	confirmed int       // the number of leading addresses that are confirmed
 	lastSeen  time.Time // when the peer was last connected, or mentioned by another node
 }
@@ -83,7 +85,7 @@ type bookPeer struct {
 }
 
 func (p *bookPeer) fields(m *pci.Fields) {
-	m.Texts("addresses", &p.addresses, AddressesMax, AddressBytesMax)
+	m.Texts("addresses", &p.addresses, AddressesMax+hintSlots, AddressBytesMax)
 	m.Int("confirmed", &p.confirmed)
 	m.Text("id", &p.id, peerIDTextMax)
 	m.Int("seen_ms", &p.seenMillis)
@@ -119,8 +121,8 @@ func (b *AddressBook) parse(data []byte) error {
 			return err
 		}
 
-		addresses := filterDialable(p.addresses, nil)
-		if p.confirmed < 0 || p.confirmed > int64(len(addresses)) {
+		addresses := addrStrings(parseDialable(p.addresses))
+		if p.confirmed < 0 || p.confirmed > int64(min(len(addresses), AddressesMax)) {
 			return fmt.Errorf("%v has %d confirmed addresses out of %d", id, p.confirmed, len(addresses))
 		}
 		b.peers[id] = bookEntry{addresses, int(p.confirmed), time.UnixMilli(p.seenMillis)}
@@ -169,12 +171,13 @@ func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
 		unknown := slices.DeleteFunc(filterDialable(addresses, known), func(a string) bool {
 			return slices.Contains(known, a)
 		})
-		// Up to half of the slots are reserved for the best known addresses. Otherwise a third node could push out the
-		// addresses that this node has used, or that the peer has sent itself.
-		reserved := min(len(known), AddressesMax/2)
-		added := min(len(unknown), AddressesMax-reserved)
-		kept := min(len(known), AddressesMax-added)
-		return slices.Concat(known[:kept], unknown[:added]), min(confirmed, kept)
+
+		// A third node must not push out confirmed addresses, or all earlier hints.
+		reserved := max(confirmed, min(len(known), AddressesMax-hintSlots))
+		limit := max(AddressesMax, reserved+hintSlots)
+		added := min(len(unknown), limit-reserved)
+		kept := min(len(known), limit-added)
+		return slices.Concat(known[:kept], unknown[:added]), confirmed
 	})
 }
 
@@ -186,6 +189,17 @@ func (b *AddressBook) Confirm(p peer.ID, addresses []string) (hasNew bool) {
 		all := slices.Concat(leading, known[confirmed:])
 		return filterDialable(all, all), len(leading)
 	})
+}
+
+// confirmSent confirms the addresses that p has sent, and reports whether any is new. ranked is the result of
+// [sortObservedFirst] for them. Its dialed addresses may be hints that lead through a proxy, so they stay hints.
+func (b *AddressBook) confirmSent(p peer.ID, sent, ranked []string) (hasNew bool) {
+	confirmed := b.confirmedAddresses(p)
+	isHint := func(a string) bool { return !slices.Contains(sent, a) && !slices.Contains(confirmed, a) }
+
+	hasNew = b.Confirm(p, slices.DeleteFunc(slices.Clone(ranked), isHint))
+	b.Learn(p, ranked)
+	return hasNew
 }
 
 // updateAddresses replaces a peer's addresses, and the number of confirmed ones, with the results of update. It marks

@@ -71,8 +71,8 @@ func TestAddressBook_IsBounded(t *testing.T) {
 		first, second := idOf(t, fsmtest.Key("0")), idOf(t, fsmtest.Key("1"))
 		for i := range BookPeersMax + 1 {
 			id := idOf(t, fsmtest.Key(fmt.Sprint(i)))
-			addrs := make([]ma.Multiaddr, 0, AddressesMax+1)
-			for j := range AddressesMax + 1 {
+			addrs := make([]ma.Multiaddr, 0, AddressesMax+hintSlots+1)
+			for j := range cap(addrs) {
 				addrs = append(addrs, long(i, j))
 			}
 
@@ -81,6 +81,7 @@ func TestAddressBook_IsBounded(t *testing.T) {
 			}
 
 			b.Confirm(id, addrStrings(addrs))
+			b.Learn(id, addrStrings(addrs[AddressesMax:]))
 			advanceClock(time.Millisecond)
 		}
 
@@ -104,7 +105,7 @@ func TestAddressBook_IsBounded(t *testing.T) {
 		}
 
 		b.Learn(first, addrStrings([]ma.Multiaddr{testAddr(9)}))
-		if got := b.Addresses(first); len(got) != AddressesMax || !got[AddressesMax-1].Equal(testAddr(9)) || !got[0].Equal(testAddr(1)) {
+		if got := b.Addresses(first); len(got) != AddressesMax+1 || !got[AddressesMax].Equal(testAddr(9)) || !got[0].Equal(testAddr(1)) {
 			t.Errorf("hearsay in a full entry: %v", got)
 		}
 	})
@@ -122,7 +123,7 @@ func TestAddressBook_UnusableFile(t *testing.T) {
 		"no identity":     entry(`"id":"x","addresses":[],"confirmed":0,"seen_ms":1`),
 		"duplicate field": entry(validFields + `,"seen_ms":1`),
 		"too many addresses": entry(fmt.Sprintf(`"id":%q,"confirmed":0,"seen_ms":1,"addresses":[%s"/"]`,
-			id.String(), strings.Repeat(`"/",`, AddressesMax))),
+			id.String(), strings.Repeat(`"/",`, AddressesMax+hintSlots))),
 		"too many confirmed": entry(strings.Replace(validFields, `"confirmed":1`, `"confirmed":2`, 1)),
 		"negative confirmed": entry(strings.Replace(validFields, `"confirmed":1`, `"confirmed":-1`, 1)),
 		"too long":           entry(validFields) + strings.Repeat(" ", BookBytesMax),
@@ -208,6 +209,9 @@ func TestAddressBook_Properties(t *testing.T) {
 				hasNew = b.Learn(p, addrStrings(addrs))
 			}
 
+			if kept := b.confirmedAddresses(p); !isConfirmed && len(kept) != len(confirmable) {
+				t.Fatalf("hints changed the confirmed addresses from %v to %v", confirmable, kept)
+			}
 			for _, a := range parseDialable(b.confirmedAddresses(p)) {
 				if !ma.Contains(confirmable, a) {
 					t.Fatalf("the hint %v has become confirmed", a)
@@ -215,7 +219,7 @@ func TestAddressBook_Properties(t *testing.T) {
 			}
 
 			after := b.Addresses(p)
-			if len(after) > AddressesMax {
+			if len(after) > AddressesMax+hintSlots {
 				t.Fatalf("%d addresses", len(after))
 			}
 

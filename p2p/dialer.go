@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
@@ -16,9 +17,14 @@ import (
 	"golang.org/x/sync/singleflight"
 )
 
-// hintsPerDialMax is the number of addresses of one peer that libp2p dials concurrently. With more, addresses that
-// never respond could keep it from trying the right one.
-const hintsPerDialMax = 8
+const (
+	// hintsPerDialMax is the number of addresses of one peer that libp2p dials concurrently. With more, addresses that
+	// never respond could keep it from trying the right one.
+	hintsPerDialMax = 8
+
+	trustedHeadStart    = 500 * time.Millisecond // before the hints are probed
+	trustedRetryTimeout = 2 * time.Second        // after the peer has responded at a hint
+)
 
 // dialer chooses the addresses at which a node's host dials other nodes.
 //
@@ -34,6 +40,20 @@ type dialer struct {
 	running singleflight.Group // by peer ID, because concurrent dials would mix their addresses in the peerstore
 }
 
+// dialerOf returns the dialer of a host, or nil if it has none.
+func dialerOf(h host.Host) *dialer {
+	if assembled, ok := h.(*assembledHost); ok {
+		return assembled.dialer.Load()
+	}
+	return nil
+}
+
+// isVoter reports whether p is a voter of any region.
+func (d *dialer) isVoter(p peer.ID) bool {
+	role := d.manager.access.Role(p)
+	return role == Voter || role == Foreign
+}
+
 // Connect implements [host.Host]. On a host with a [PeerManager], a voter's ID is enough, and to.Addrs are only hints.
 func (h *assembledHost) Connect(ctx context.Context, to peer.AddrInfo) error {
 	d := h.dialer.Load()
@@ -42,8 +62,7 @@ func (h *assembledHost) Connect(ctx context.Context, to peer.AddrInfo) error {
 	}
 
 	// Don't look up a read replica for a mere call. It may be behind NAT, where the dial would only time out.
-	role := d.manager.access.Role(to.ID)
-	if len(to.Addrs) == 0 && role != Voter && role != Foreign {
+	if len(to.Addrs) == 0 && !d.isVoter(to.ID) {
 		return h.BasicHost.Connect(ctx, to)
 	}
 	return d.connect(ctx, to)
@@ -62,7 +81,7 @@ func (h *assembledHost) NewStream(ctx context.Context, p peer.ID, protocols ...p
 
 // connect starts a dial, or joins the running one, and waits until it or ctx ends.
 func (d *dialer) connect(ctx context.Context, to peer.AddrInfo) error {
-	// The dial outlives ctx. Otherwise, callers with short timeouts would never get as far as the hints.
+	// Only the peer manager can cancel the dial. Otherwise, callers with short timeouts would never reach the hints.
 	dialCtx := d.manager.ctx
 	if isForced, reason := network.GetForceDirectDial(ctx); isForced {
 		dialCtx = network.WithForceDirectDial(dialCtx, reason)
@@ -71,6 +90,9 @@ func (d *dialer) connect(ctx context.Context, to peer.AddrInfo) error {
 	done := d.running.DoChan(string(to.ID), func() (any, error) { return nil, d.dial(dialCtx, to) })
 	select {
 	case result := <-done:
+		if Connected(d.host, to.ID) {
+			return nil // even if the dial has failed, because the peer may have dialed this node meanwhile
+		}
 		return result.Err
 	case <-ctx.Done():
 		return ctx.Err()
@@ -79,7 +101,12 @@ func (d *dialer) connect(ctx context.Context, to peer.AddrInfo) error {
 
 // dial connects to a peer at a trusted address if possible, and otherwise at a hint.
 func (d *dialer) dial(ctx context.Context, to peer.AddrInfo) error {
-	// Other packages leave hints in the peerstore, which dialOnly clears.
+	// The previous dial may have just connected at a hint, which dialTrusted must not confirm.
+	if Connected(d.host, to.ID) {
+		return nil
+	}
+
+	// The peerstore can have hints from before the peer was known as a voter. dialOnly clears it.
 	stored := d.host.Peerstore().Addrs(to.ID)
 	defer d.host.Peerstore().AddAddrs(to.ID, stored, peerstore.TempAddrTTL)
 
@@ -88,32 +115,82 @@ func (d *dialer) dial(ctx context.Context, to peer.AddrInfo) error {
 	hints = slices.DeleteFunc(hints, func(a ma.Multiaddr) bool { return ma.Contains(trusted, a) })
 
 	timeout := d.manager.timing.dialTimeout
-	if len(trusted) == 0 && len(hints) > 0 {
-		sample := d.sampleHints(ctx, hints)
-		if len(sample) == 0 {
-			return &swarm.DialError{Peer: to.ID, Cause: swarm.ErrNoGoodAddresses}
-		}
-		return d.dialOnly(ctx, to.ID, sample, timeout)
+	if len(hints) == 0 {
+		return d.dialTrusted(ctx, to.ID, trusted, timeout)
+	}
+	if len(trusted) == 0 {
+		return d.dialHints(ctx, to.ID, d.sampleHints(ctx, hints))
 	}
 
-	// During libp2p's backoff, the hints have failed recently too.
-	err := d.dialOnly(ctx, to.ID, trusted, timeout)
-	if err == nil || errors.Is(err, swarm.ErrDialBackoff) {
-		return err
-	}
-
-	found, probeErr := Probe(ctx, to.ID, addrStrings(d.sampleHints(ctx, hints)))
-	if probeErr != nil {
+	live, err := d.dialAndProbe(ctx, to.ID, trusted, hints)
+	if err == nil || len(live) == 0 {
 		return err
 	}
 
 	// The peer may have started only now, and the hint may be a proxy that was waiting for it. So prefer the trusted
 	// addresses once more.
 	clearDialBackoff(d.host, to.ID)
-	if d.dialOnly(ctx, to.ID, trusted, ProbeTimeout) == nil {
+	if d.dialTrusted(ctx, to.ID, trusted, trustedRetryTimeout) == nil {
 		return nil
 	}
-	return d.dialOnly(ctx, to.ID, parseDialable([]string{found}), timeout)
+	return d.dialHints(ctx, to.ID, live)
+}
+
+// dialAndProbe dials the trusted addresses, and returns the error of that dial. If it fails or is slow, dialAndProbe
+// also probes a sample of the hints. If the peer responds there, it ends the dial and returns that sample.
+func (d *dialer) dialAndProbe(
+	ctx context.Context, p peer.ID, trusted, hints []ma.Multiaddr,
+) (live []ma.Multiaddr, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	headStart := time.NewTimer(trustedHeadStart)
+	defer headStart.Stop()
+
+	var probing sync.WaitGroup
+	probing.Go(func() {
+		select {
+		case <-headStart.C:
+		case <-ctx.Done():
+			return
+		}
+
+		// Keep the whole sample, because the fastest hint may be a proxy that forwards only probes.
+		sample := d.sampleHints(ctx, hints)
+		if _, err := Probe(ctx, p, addrStrings(sample)); err == nil {
+			live = sample
+			cancel()
+		}
+	})
+
+	// During libp2p's backoff, the hints have failed recently too.
+	err = d.dialTrusted(ctx, p, trusted, d.manager.timing.dialTimeout)
+	if err == nil || errors.Is(err, swarm.ErrDialBackoff) {
+		cancel()
+	} else {
+		headStart.Reset(0)
+	}
+
+	probing.Wait()
+	return live, err
+}
+
+// dialTrusted dials a peer at trusted addresses. It confirms the IP address that has worked, so that the node can later
+// do without DNS and --join.
+func (d *dialer) dialTrusted(ctx context.Context, p peer.ID, trusted []ma.Multiaddr, timeout time.Duration) error {
+	err := d.dialOnly(ctx, p, trusted, timeout)
+	if err == nil && d.manager.access.Role(p) >= Foreign {
+		d.manager.book.Confirm(p, sortObservedFirst(d.host, p, nil))
+	}
+	return err
+}
+
+// dialHints dials a peer at the result of [dialer.sampleHints].
+func (d *dialer) dialHints(ctx context.Context, p peer.ID, sample []ma.Multiaddr) error {
+	if len(sample) == 0 {
+		return &swarm.DialError{Peer: p, Cause: swarm.ErrNoGoodAddresses} // no name has resolved
+	}
+	return d.dialOnly(ctx, p, sample, d.manager.timing.dialTimeout)
 }
 
 // dialOnly dials a peer at addrs, and at no other address.
@@ -122,7 +199,11 @@ func (d *dialer) dialOnly(ctx context.Context, p peer.ID, addrs []ma.Multiaddr, 
 	defer cancel()
 
 	d.host.Peerstore().ClearAddrs(p)
-	return d.host.BasicHost.Connect(ctx, peer.AddrInfo{ID: p, Addrs: addrs})
+	err := d.host.BasicHost.Connect(ctx, peer.AddrInfo{ID: p, Addrs: addrs})
+	if err != nil {
+		d.host.Peerstore().ClearAddrs(p) // failed addresses would dilute the next sample
+	}
+	return err
 }
 
 // sampleHints returns up to [hintsPerDialMax] IP addresses from hints, which it shuffles. Each chosen hint gets an

@@ -114,7 +114,8 @@ func TestDialer_IgnoresHintsWhileTrustedAddressWorks(t *testing.T) {
 		"peer exchange": func(r *dialerRig) {
 			r.pm.Learn("", []PeerRecord{{ID: []byte(r.to.ID()), Region: "a", Addresses: poison}})
 		},
-		"peerstore": func(r *dialerRig) { AddressRecorder(r.from)(r.to.ID(), poison) },
+		"voter history": func(r *dialerRig) { AddressRecorder(r.from)(r.to.ID(), poison) },
+		"peerstore":     func(r *dialerRig) { r.from.Peerstore().AddAddrs(r.to.ID(), Dialable(poison), peerstore.TempAddrTTL) },
 		"another region's ledger": func(r *dialerRig) {
 			r.pm.access.cfg.Foreign = func() map[peer.ID]ForeignVoter {
 				return map[peer.ID]ForeignVoter{r.to.ID(): {Regions: []string{"d"}, Addresses: poison}}
@@ -122,10 +123,13 @@ func TestDialer_IgnoresHintsWhileTrustedAddressWorks(t *testing.T) {
 		},
 	} {
 		t.Run(source, func(t *testing.T) {
-			r := newDialerRig(t, func(name string) staticResolver {
-				t.Errorf("the hint %s was resolved", name)
+			r := newDialerRig(t, func(string) staticResolver {
+				t.Error("libp2p was given the hint")
 				return nil
 			})
+
+			// Probes use this resolver instead. One starts only if the test is paused.
+			r.from.resolver = newDNSResolver(staticResolver{})
 			r.pm.book.Confirm(r.to.ID(), OwnAddresses(r.to))
 			addHints(r)
 			r.connect(t)
@@ -140,10 +144,21 @@ func TestDialer_IgnoresHintsWhileTrustedAddressWorks(t *testing.T) {
 func TestDialer_FindsMovedPeerByHint(t *testing.T) {
 	check.E2E(t)
 
-	r := newDialerRig(t, nil)
-	r.pm.book.Confirm(r.to.ID(), []string{"/ip4/127.0.0.1/tcp/1"})
-	r.pm.book.Learn(r.to.ID(), OwnAddresses(r.to))
-	check.Equal(t, r.connect(t), OwnAddresses(r.to)[0])
+	// A closed TCP port refuses the dial, while a closed UDP port is silent.
+	for _, old := range []string{"/ip4/127.0.0.1/tcp/1", "/ip4/127.0.0.1/udp/1/quic-v1"} {
+		r := newDialerRig(t, nil)
+		id := r.to.ID()
+		r.pm.book.Confirm(id, []string{old})
+		r.from.swarm.Backoff().AddBackoff(id, ma.StringCast(old))
+
+		r.pm.Learn("", []PeerRecord{{ID: []byte(id), Region: "a", Addresses: OwnAddresses(r.to)}})
+		check.Equal(t, r.connect(t), OwnAddresses(r.to)[0])
+
+		// The hint may be a proxy, so it stays a hint unless the peer names it.
+		sent := []string{old}
+		r.pm.book.confirmSent(id, sent, sortObservedFirst(r.from, id, sent))
+		check.Equal(t, r.pm.book.confirmedAddresses(id), sent)
+	}
 }
 
 // The peer's second address stands for an attacker's proxy. The trusted one fails only once, as during a restart.
@@ -163,6 +178,7 @@ func TestDialer_PrefersTrustedAddressOfRestartedPeer(t *testing.T) {
 	r.pm.book.Confirm(r.to.ID(), []string{"/dns4/voter.example" + trusted[1:].String()})
 	r.pm.book.Learn(r.to.ID(), []string{proxy.String()})
 	check.Equal(t, r.connect(t), trusted.String())
+	check.Equal(t, r.pm.book.confirmedAddresses(r.to.ID())[0], trusted.String())
 }
 
 func TestDialer_SamplesHintsEqually(t *testing.T) {

@@ -31,7 +31,7 @@ const (
 // not looked up again for some time.
 type dnsResolver struct {
 	resolver ipResolver
-	failed   lru.Cache[string, dnsFailure] // by name
+	failed   lru.Cache[string, dnsFailure] // by address family and name
 }
 
 // ipResolver is implemented by [net.Resolver].
@@ -86,7 +86,9 @@ func (r *dnsResolver) ResolveDNSComponent(
 // lookup resolves a name with a short timeout. After a failure, it returns the cached error until a backoff has passed,
 // because libp2p dials none of a peer's addresses while it waits for a name.
 func (r *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.Addr, error) {
-	last, _ := r.failed.Get(name)
+	// A peer can have this node look up any name. If that has no IPv6 address, its IPv4 address must stay usable.
+	key := family + "/" + name
+	last, _ := r.failed.Get(key)
 	if time.Now().Before(last.retryAt) {
 		return nil, last.err
 	}
@@ -98,12 +100,12 @@ func (r *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.
 	ips, err := r.resolver.LookupNetIP(lookupCtx, family, name)
 	switch {
 	case err == nil:
-		r.failed.Remove(name)
+		r.failed.Remove(key)
 	case ctx.Err() == nil: // otherwise the caller gave up, and the name may be fine
 		last.count++
 		last.retryAt = time.Now().Add(periodic.Vary(periodic.Backoff(dnsRetryMin, dnsRetryMax, last.count)))
 		last.err = err
-		r.failed.Add(name, last)
+		r.failed.Add(key, last)
 	}
 
 	return ips, err

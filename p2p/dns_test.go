@@ -64,3 +64,24 @@ func TestDNSResolver_TimesOutAndBacksOff(t *testing.T) {
 		}
 	})
 }
+
+// ipv4Resolver has no IPv6 address for any name.
+type ipv4Resolver struct{}
+
+func (ipv4Resolver) LookupNetIP(_ context.Context, family, _ string) ([]netip.Addr, error) {
+	if family == "ip6" {
+		return nil, errors.New("no such host")
+	}
+	return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
+}
+
+// A Byzantine voter announces /dns6 with the name of an honest one.
+func TestDNSResolver_CachesFailuresByFamily(t *testing.T) {
+	r := newDNSResolver(ipv4Resolver{})
+	if _, err := r.lookup(t.Context(), "ip6", "voter.example"); err == nil {
+		t.Fatal("the IPv6 lookup succeeded, want an error")
+	}
+	if _, err := r.lookup(t.Context(), "ip4", "voter.example"); err != nil {
+		t.Errorf("the IPv4 lookup failed with %q, want an address", err)
+	}
+}

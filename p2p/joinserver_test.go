@@ -244,3 +244,14 @@ func TestJoinServer_ExemptsReplicasFromSharedRate(t *testing.T) {
 		})
 	}
 }
+
+func TestPeerRecord_PrefersDocumentToHints(t *testing.T) {
+	fed := fsmtest.New(1, 3)
+	voter := &fed.Document.Regions[0].Voters[0]
+	voter.Addresses = []string{"/dns4/voter.example/tcp/4420"}
+	server := &joinServer{access: newAccess(t, "a", fed.Document), book: OpenAddressBook("", nil)}
+
+	id := PeerID(voter.NodeKey)
+	server.book.Learn(id, []string{"/dns4/attacker.example/tcp/1"})
+	check.Equal(t, server.peerRecord(id).Addresses, voter.Addresses)
+}

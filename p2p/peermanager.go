@@ -286,6 +286,10 @@ func (pm *PeerManager) wake() { pm.connTask.RunWithin(wakeDelay) }
 // onNewAddress clears the dial backoff of a peer for which a new address is known, so that it is dialed soon if it is
 // wanted. It also makes the manager recompute its dial targets, and return to its normal rate of address exchanges.
 func (pm *PeerManager) onNewAddress(p peer.ID) {
+	if dialerOf(pm.host) != nil {
+		clearDialBackoff(pm.host, p)
+	}
+
 	pm.targetsStale.Store(true)
 	pm.learnedAddresses.Store(true)
 	pm.mu.Lock()
@@ -612,7 +616,8 @@ func (pm *PeerManager) exchangePeers(id peer.ID) error {
 	}
 
 	_ = pm.access.cacheReplica(id) // fails harmlessly if the peer is a voter
-	if pm.access.Role(id) >= Foreign && pm.book.Confirm(id, pm.network.sortObservedFirst(id, peerAddresses)) {
+	ranked := pm.network.sortObservedFirst(id, peerAddresses)
+	if pm.access.Role(id) >= Foreign && pm.book.confirmSent(id, peerAddresses, ranked) {
 		pm.wake()
 	}
 	return nil
