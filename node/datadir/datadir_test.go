@@ -128,6 +128,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		{"4a7e5a557", 4},
 		{"1ea365202", 5},
 		{"b7dd217e5", 6},
+		{"3575abfe1", 7},
 	}
 
 	for i := 1; i < len(history); i++ {
