@@ -186,8 +186,11 @@ func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
 func (b *AddressBook) Confirm(p peer.ID, addresses []string) (hasNew bool) {
 	return b.updateAddresses(p, func(known []string, confirmed int) ([]string, int) {
 		leading := filterDialable(slices.Concat(addresses, known[:confirmed]), known)
-		all := slices.Concat(leading, known[confirmed:])
-		return filterDialable(all, all), len(leading)
+		isLeading := func(a string) bool { return slices.Contains(leading, a) }
+		hints := slices.DeleteFunc(slices.Clone(known[confirmed:]), isLeading)
+
+		kept := min(len(hints), max(AddressesMax-len(leading), hintSlots))
+		return slices.Concat(leading, hints[:kept]), len(leading)
 	})
 }
 

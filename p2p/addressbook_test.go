@@ -88,7 +88,7 @@ func TestAddressBook_IsBounded(t *testing.T) {
 		if n := len(b.Peers()); n != BookPeersMax {
 			t.Errorf("%d peers, want %d", n, BookPeersMax)
 		}
-		if len(b.Addresses(second)) != 0 || len(b.Addresses(first)) != AddressesMax {
+		if len(b.Addresses(second)) != 0 || len(b.Addresses(first)) != AddressesMax+hintSlots {
 			t.Errorf("not the oldest went: second has %d addresses, first %d",
 				len(b.Addresses(second)), len(b.Addresses(first)))
 		}
@@ -105,7 +105,7 @@ func TestAddressBook_IsBounded(t *testing.T) {
 		}
 
 		b.Learn(first, addrStrings([]ma.Multiaddr{testAddr(9)}))
-		if got := b.Addresses(first); len(got) != AddressesMax+1 || !got[AddressesMax].Equal(testAddr(9)) || !got[0].Equal(testAddr(1)) {
+		if got := b.Addresses(first); len(got) != AddressesMax+hintSlots || !got[len(got)-1].Equal(testAddr(9)) || !got[0].Equal(testAddr(1)) {
 			t.Errorf("hearsay in a full entry: %v", got)
 		}
 	})

@@ -17,7 +17,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/sec"
 	basichost "github.com/libp2p/go-libp2p/p2p/host/basic"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
-	"github.com/libp2p/go-libp2p/p2p/host/observedaddrs"
 	"github.com/libp2p/go-libp2p/p2p/host/peerstore/pstoremem"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/libp2p/go-libp2p/p2p/muxer/yamux"
@@ -80,11 +79,13 @@ func assembleHost(
 	}
 	parts.Add(sockets.Close)
 
-	// The swarm detects black holes for UDP and IPv6 by default.
+	// Black hole detection is off, because all peers share its counters. By announcing dead addresses, one peer could
+	// stop the dials to all others over UDP or IPv6.
 	options.EventBus = eventbus.NewBus()
 	resolver := newDNSResolver(net.DefaultResolver)
 	conns, err := swarm.NewSwarm(self, peers, options.EventBus, swarm.WithResourceManager(resources),
-		swarm.WithDialTimeout(dialTimeout), swarm.WithMultiaddrResolver(resolver))
+		swarm.WithDialTimeout(dialTimeout), swarm.WithMultiaddrResolver(resolver),
+		swarm.WithUDPBlackHoleSuccessCounter(nil), swarm.WithIPv6BlackHoleSuccessCounter(nil))
 	if err != nil {
 		return nil, err
 	}
@@ -93,14 +94,7 @@ func assembleHost(
 		return nil, err
 	}
 
-	observed, err := observedaddrs.NewManager(options.EventBus, conns)
-	if err != nil {
-		return nil, err
-	}
-	observed.Start(conns)
-	parts.Add(observed.Close)
-	options.ObservedAddrsManager = observed
-
+	// There is no ObservedAddrsManager. With one, any four strangers could make this node announce their proxy.
 	basic, err := basichost.NewHost(conns, &options)
 	if err != nil {
 		return nil, err
@@ -109,7 +103,7 @@ func assembleHost(
 
 	// The list is closed in reverse order. Connections are closed before the UDP sockets, so that peers are notified.
 	// The basic host is last, because it closes the peerstore and the resource manager, which the other parts use.
-	running := closers.List{basic.Close, sockets.Close, conns.Close, observed.Close}
+	running := closers.List{basic.Close, sockets.Close, conns.Close}
 	return &assembledHost{
 		BasicHost:  basic,
 		swarm:      conns,

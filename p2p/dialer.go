@@ -133,7 +133,12 @@ func (d *dialer) dial(ctx context.Context, to peer.AddrInfo) error {
 	if d.dialTrusted(ctx, to.ID, trusted, trustedRetryTimeout) == nil {
 		return nil
 	}
-	return d.dialHints(ctx, to.ID, live)
+	if d.dialHints(ctx, to.ID, live) == nil {
+		return nil
+	}
+
+	// A proxy that forwards only probes must not cut short every dial of a slow trusted address.
+	return d.dialTrusted(ctx, to.ID, trusted, timeout)
 }
 
 // dialAndProbe dials the trusted addresses, and returns the error of that dial. If it fails or is slow, dialAndProbe
@@ -200,9 +205,11 @@ func (d *dialer) dialOnly(ctx context.Context, p peer.ID, addrs []ma.Multiaddr, 
 
 	d.host.Peerstore().ClearAddrs(p)
 	err := d.host.BasicHost.Connect(ctx, peer.AddrInfo{ID: p, Addrs: addrs})
-	if err != nil {
-		d.host.Peerstore().ClearAddrs(p) // failed addresses would dilute the next sample
+	if Connected(d.host, p) {
+		return nil // even if only libp2p's identify protocol has timed out, so that no further addresses are tried
 	}
+
+	d.host.Peerstore().ClearAddrs(p) // failed addresses would dilute the next sample
 	return err
 }
 

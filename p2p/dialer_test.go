@@ -137,6 +137,7 @@ func TestDialer_IgnoresHintsWhileTrustedAddressWorks(t *testing.T) {
 			// Clients must not get the hints either.
 			server := &joinServer{host: r.from, access: r.pm.access, book: r.pm.book}
 			check.Equal(t, server.knownAddresses(r.to.ID()), OwnAddresses(r.to))
+			check.Equal(t, r.pm.Peer(r.to.ID()).Addresses, OwnAddresses(r.to))
 		})
 	}
 }
@@ -179,6 +180,32 @@ func TestDialer_PrefersTrustedAddressOfRestartedPeer(t *testing.T) {
 	r.pm.book.Learn(r.to.ID(), []string{proxy.String()})
 	check.Equal(t, r.connect(t), trusted.String())
 	check.Equal(t, r.pm.book.confirmedAddresses(r.to.ID())[0], trusted.String())
+}
+
+// The peer's second address stands for a proxy that closes after the probe. The trusted one works at the third try.
+func TestDialer_ReturnsToTrustedAddressIfHintFails(t *testing.T) {
+	check.E2E(t)
+
+	r := newDialerRig(t, nil, onTCP, onTCP)
+	addrs := r.to.Network().ListenAddresses()
+	trusted, proxy := addrs[0], addrs[1]
+
+	var lookups atomic.Int32
+	r.from.resolver.resolver = resolverFunc(func(string) staticResolver {
+		switch lookups.Add(1) {
+		case 1:
+			return nil
+		case 2:
+			r.to.(*assembledHost).swarm.ListenClose(proxy)
+			return nil
+		default:
+			return staticResolver{"127.0.0.1"}
+		}
+	})
+
+	r.pm.book.Confirm(r.to.ID(), []string{"/dns4/voter.example" + trusted[1:].String()})
+	r.pm.book.Learn(r.to.ID(), []string{proxy.String()})
+	check.Equal(t, r.connect(t), trusted.String())
 }
 
 func TestDialer_SamplesHintsEqually(t *testing.T) {

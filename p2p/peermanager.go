@@ -501,8 +501,17 @@ func (pm *PeerManager) knownAddresses(p peer.ID) []ma.Multiaddr {
 // trustedAddresses returns the addresses of a peer that no third node has chosen: the confirmed ones in the address
 // book, and those from the federation document and --join.
 func (pm *PeerManager) trustedAddresses(p peer.ID) []ma.Multiaddr {
-	listed := parseDialable(slices.Concat(pm.book.confirmedAddresses(p), pm.access.documentAddresses(p)))
-	return append(listed, pm.bootstrap[p]...)
+	joined := addrStrings(pm.bootstrap[p])
+	return parseDialable(slices.Concat(pm.book.confirmedAddresses(p), joined, pm.access.documentAddresses(p)))
+}
+
+// reportedAddresses returns the addresses for a peer's status. Invitations are made from those, so it omits the hints
+// unless there is nothing else.
+func (pm *PeerManager) reportedAddresses(p peer.ID) []ma.Multiaddr {
+	if trusted := pm.trustedAddresses(p); len(trusted) > 0 {
+		return trusted
+	}
+	return pm.knownAddresses(p)
 }
 
 // dial connects to a peer. It returns the function that records the result and the next dial time; see

@@ -91,7 +91,7 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 	if opts.dir != "" {
 		if opts.WantsRegion() {
 			return f, usage.Errorf("--dir cannot be used with a region, which does not index directories: to search " +
-				"this machine's log, use --context none, without --node or BIZRA_NODE")
+				"the local log of a workstation, use --context none, without --node or BIZRA_NODE")
 		}
 		f.Dir, err = filepath.Abs(opts.dir)
 	}
