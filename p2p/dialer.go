@@ -22,8 +22,13 @@ const (
 	// never respond could keep it from trying the right one.
 	hintsPerDialMax = 8
 
+	// unknownDialsMax limits a voter's concurrent dials to peers that it does not know as nodes. Another region can
+	// invent such peers, and all dials over TCP queue for the same 160 slots in libp2p.
+	unknownDialsMax = 4
+
 	trustedHeadStart    = 500 * time.Millisecond // before the hints are probed
 	trustedRetryTimeout = 2 * time.Second        // after the peer has responded at a hint
+	peerDialTimeout     = time.Minute            // includes the time in libp2p's queue; each address gets dialTimeout
 )
 
 // dialer chooses the addresses at which a node's host dials other nodes.
@@ -38,6 +43,12 @@ type dialer struct {
 	host    *assembledHost
 	manager *PeerManager
 	running singleflight.Group // by peer ID, because concurrent dials would mix their addresses in the peerstore
+
+	unknownSlots chan struct{} // semaphore for unknownDialsMax
+}
+
+func newDialer(h *assembledHost, pm *PeerManager) *dialer {
+	return &dialer{host: h, manager: pm, unknownSlots: make(chan struct{}, unknownDialsMax)}
 }
 
 // dialerOf returns the dialer of a host, or nil if it has none.
@@ -61,11 +72,21 @@ func (h *assembledHost) Connect(ctx context.Context, to peer.AddrInfo) error {
 		return h.BasicHost.Connect(ctx, to)
 	}
 
-	// Don't look up a read replica for a mere call. It may be behind NAT, where the dial would only time out.
-	if len(to.Addrs) == 0 && !d.isVoter(to.ID) {
-		return h.BasicHost.Connect(ctx, to)
+	if len(to.Addrs) > 0 || d.isVoter(to.ID) {
+		return d.connect(ctx, to)
 	}
-	return d.connect(ctx, to)
+
+	if d.isVoter(h.ID()) && d.manager.access.Role(to.ID) != ReadReplica {
+		select {
+		case d.unknownSlots <- struct{}{}:
+			defer func() { <-d.unknownSlots }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+
+	// Don't look up a read replica for a mere call. It may be behind NAT, where the dial would only time out.
+	return h.BasicHost.Connect(ctx, to)
 }
 
 // NewStream implements [host.Host]. Unless ctx forbids dialing, it first calls [assembledHost.Connect].
@@ -114,9 +135,8 @@ func (d *dialer) dial(ctx context.Context, to peer.AddrInfo) error {
 	hints := parseDialable(addrStrings(slices.Concat(d.manager.knownAddresses(to.ID), to.Addrs, stored)))
 	hints = slices.DeleteFunc(hints, func(a ma.Multiaddr) bool { return ma.Contains(trusted, a) })
 
-	timeout := d.manager.timing.dialTimeout
 	if len(hints) == 0 {
-		return d.dialTrusted(ctx, to.ID, trusted, timeout)
+		return d.dialTrusted(ctx, to.ID, trusted, peerDialTimeout)
 	}
 	if len(trusted) == 0 {
 		return d.dialHints(ctx, to.ID, d.sampleHints(ctx, hints))
@@ -138,7 +158,7 @@ func (d *dialer) dial(ctx context.Context, to peer.AddrInfo) error {
 	}
 
 	// A proxy that forwards only probes must not cut short every dial of a slow trusted address.
-	return d.dialTrusted(ctx, to.ID, trusted, timeout)
+	return d.dialTrusted(ctx, to.ID, trusted, peerDialTimeout)
 }
 
 // dialAndProbe dials the trusted addresses, and returns the error of that dial. If it fails or is slow, dialAndProbe
@@ -169,7 +189,7 @@ func (d *dialer) dialAndProbe(
 	})
 
 	// During libp2p's backoff, the hints have failed recently too.
-	err = d.dialTrusted(ctx, p, trusted, d.manager.timing.dialTimeout)
+	err = d.dialTrusted(ctx, p, trusted, peerDialTimeout)
 	if err == nil || errors.Is(err, swarm.ErrDialBackoff) {
 		cancel()
 	} else {
@@ -195,7 +215,7 @@ func (d *dialer) dialHints(ctx context.Context, p peer.ID, sample []ma.Multiaddr
 	if len(sample) == 0 {
 		return &swarm.DialError{Peer: p, Cause: swarm.ErrNoGoodAddresses} // no name has resolved
 	}
-	return d.dialOnly(ctx, p, sample, d.manager.timing.dialTimeout)
+	return d.dialOnly(ctx, p, sample, peerDialTimeout)
 }
 
 // dialOnly dials a peer at addrs, and at no other address.

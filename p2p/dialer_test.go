@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -94,7 +96,7 @@ func newDialerRig(t *testing.T, resolve resolverFunc, listen ...string) *dialerR
 	return &dialerRig{
 		from: from,
 		to:   newHost(t, fed.Nodes["a"][1], listen...),
-		pm:   startPeerManager(t, from, newAccess(t, "a", fed.Document), PeerManagerConfig{Alone: true, timing: defaultTiming()}),
+		pm:   startPeerManager(t, from, newAccess(t, "a", fed.Document), PeerManagerConfig{Alone: true}),
 	}
 }
 
@@ -206,6 +208,44 @@ func TestDialer_ReturnsToTrustedAddressIfHintFails(t *testing.T) {
 	r.pm.book.Confirm(r.to.ID(), []string{"/dns4/voter.example" + trusted[1:].String()})
 	r.pm.book.Learn(r.to.ID(), []string{proxy.String()})
 	check.Equal(t, r.connect(t), trusted.String())
+}
+
+// A Byzantine voter names many invented voters, whose dials never end.
+func TestDialer_LimitsDialsToUnknownPeers(t *testing.T) {
+	check.E2E(t)
+
+	var dials sync.WaitGroup
+	defer dials.Wait()
+	release := make(chan struct{})
+	defer close(release)
+
+	var started atomic.Int32
+	r := newDialerRig(t, func(string) staticResolver {
+		started.Add(1)
+		<-release
+		return nil
+	})
+	dialInvented := func(ctx context.Context, n int) {
+		id := PeerID(fsmtest.Key(fmt.Sprint("invented ", n)).Public())
+		AddressRecorder(r.from)(id, []string{"/dns4/attacker.example/tcp/1"})
+		_ = r.from.Connect(ctx, peer.AddrInfo{ID: id}) // it always fails
+	}
+
+	for n := range unknownDialsMax {
+		dials.Go(func() { dialInvented(t.Context(), n) })
+	}
+	check.Eventually(t, patience, "the allowed dials have started", func() bool {
+		return started.Load() == unknownDialsMax
+	})
+
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	dialInvented(ctx, unknownDialsMax)
+	check.Equal(t, started.Load(), unknownDialsMax)
+
+	// A known voter does not wait.
+	r.pm.book.Confirm(r.to.ID(), OwnAddresses(r.to))
+	r.connect(t)
 }
 
 func TestDialer_SamplesHintsEqually(t *testing.T) {

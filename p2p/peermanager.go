@@ -172,7 +172,7 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 
 	// A simulated host needs no dialer, because it dials by peer ID.
 	if assembled, ok := h.(*assembledHost); ok {
-		assembled.dialer.Store(&dialer{host: assembled, manager: pm})
+		assembled.dialer.Store(newDialer(assembled, pm))
 	}
 
 	join := &joinServer{

@@ -30,8 +30,8 @@ const (
 	sharedRequestsMax = 256 // running or waiting
 	downloadsMax      = 2   // concurrent downloads
 
-	// requestsPerVoterMax is the only limit on the requests that a voter triggers. They never wait for other requests,
-	// so no region can keep this node from learning the voters of another.
+	// requestsPerVoterMax is the only limit on the requests that a voter triggers. A request to a connected peer or
+	// a known voter never waits for others, so no region can keep this node from learning the voters of another.
 	requestsPerVoterMax = 8
 
 	downloadTimeout = 10 * time.Minute
