@@ -6,10 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -251,6 +253,31 @@ func Run(t testing.TB, input, program string, args ...string) (stdout, stderr st
 	return out.String(), errOut.String(), c.ProcessState.ExitCode()
 }
 
+// portsTried counts the candidates of takePort, for all parallel tests.
+var portsTried atomic.Int64
+
+// takePort returns an unused TCP port below the ephemeral range. The kernel could give an ephemeral port to another
+// test while its node is stopped, and the node could then not restart.
+func takePort(t testing.TB) int64 {
+	t.Helper()
+	const first, count = 20_000, 12_000
+	offset := int64(os.Getpid()) * 997 // separates concurrent runs of this package
+
+	for range count {
+		port := first + (offset+portsTried.Add(1))%count
+
+		// Don't test it by listening: a process that is forked meanwhile would hold the socket until it calls exec.
+		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", fmt.Sprint("127.0.0.1:", port))
+		if err != nil {
+			return port
+		}
+		_ = conn.Close()
+	}
+
+	t.Fatalf("all %d ports from %d are in use", count, first)
+	return 0
+}
+
 // StartUnready starts the node and doesn't wait. After the first start, the node keeps its addresses.
 func (n *Node) StartUnready(flags ...string) {
 	n.t.Helper()
@@ -273,6 +300,13 @@ func (n *Node) StartUnready(flags ...string) {
 		if n.http == "" {
 			cfg.HTTP = strings.TrimPrefix(n.Ready.HTTP, "http://")
 		}
+	}
+
+	if cfg.Listen == "" {
+		cfg.Listen = fmt.Sprint("/ip4/127.0.0.1/tcp/", takePort(n.t))
+	}
+	if cfg.HTTP == "" {
+		cfg.HTTP = fmt.Sprint("127.0.0.1:", takePort(n.t))
 	}
 
 	run, err := proc.Start(cfg)
