@@ -163,7 +163,7 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 				"or specify a voter's multiaddr or an invitation")
 		}
 		if errors.Is(err, os.ErrNotExist) {
-			return usage.Errorf("--join requires a multiaddr, an invitation code that starts with %s, "+
+			return usage.Errorf("--join: expected a multiaddr, an invitation code that starts with %s, "+
 				"or a file that contains such a code", connect.InvitationPrefix)
 		}
 		if errors.Is(err, connect.ErrUnexpectedMultiaddr) {
