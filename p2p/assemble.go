@@ -94,7 +94,7 @@ func assembleHost(
 		return nil, err
 	}
 
-	// There is no ObservedAddrsManager. With one, any four strangers could make this node announce their proxy.
+	// There is no ObservedAddrsManager. With one, any four peers could make this node announce their proxy.
 	basic, err := basichost.NewHost(conns, &options)
 	if err != nil {
 		return nil, err

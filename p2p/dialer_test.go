@@ -164,7 +164,7 @@ func TestDialer_FindsMovedPeerByHint(t *testing.T) {
 	}
 }
 
-// The peer's second address stands for an attacker's proxy. The trusted one fails only once, as during a restart.
+// The peer's second address simulates an attacker's proxy. The trusted one fails only once, as during a restart.
 func TestDialer_PrefersTrustedAddressOfRestartedPeer(t *testing.T) {
 	check.E2E(t)
 
@@ -184,7 +184,7 @@ func TestDialer_PrefersTrustedAddressOfRestartedPeer(t *testing.T) {
 	check.Equal(t, r.pm.book.confirmedAddresses(r.to.ID())[0], trusted.String())
 }
 
-// The peer's second address stands for a proxy that closes after the probe. The trusted one works at the third try.
+// The peer's second address simulates a proxy that closes after the probe. The trusted one works at the third try.
 func TestDialer_ReturnsToTrustedAddressIfHintFails(t *testing.T) {
 	check.E2E(t)
 
