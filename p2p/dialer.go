@@ -72,17 +72,19 @@ func (h *assembledHost) Connect(ctx context.Context, to peer.AddrInfo) error {
 		return h.BasicHost.Connect(ctx, to)
 	}
 
-	if len(to.Addrs) > 0 || d.isVoter(to.ID) {
-		return d.connect(ctx, to)
-	}
-
-	if d.isVoter(h.ID()) && d.manager.access.Role(to.ID) != ReadReplica {
+	isUnknown := len(to.Addrs) == 0 && d.manager.access.Role(to.ID) < Foreign
+	if isUnknown && d.isVoter(h.ID()) {
 		select {
 		case d.unknownSlots <- struct{}{}:
 			defer func() { <-d.unknownSlots }()
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	}
+
+	// Check the role again, because the peer may have become known during that wait.
+	if len(to.Addrs) > 0 || d.isVoter(to.ID) {
+		return d.connect(ctx, to)
 	}
 
 	// Don't look up a read replica for a mere call. It may be behind NAT, where the dial would only time out.
@@ -158,6 +160,7 @@ func (d *dialer) dial(ctx context.Context, to peer.AddrInfo) error {
 	}
 
 	// A proxy that forwards only probes must not cut short every dial of a slow trusted address.
+	clearDialBackoff(d.host, to.ID)
 	return d.dialTrusted(ctx, to.ID, trusted, peerDialTimeout)
 }
 

@@ -161,6 +161,9 @@ func TestDialer_FindsMovedPeerByHint(t *testing.T) {
 		sent := []string{old}
 		r.pm.book.confirmSent(id, sent, sortObservedFirst(r.from, id, sent))
 		check.Equal(t, r.pm.book.confirmedAddresses(id), sent)
+
+		// `bizra doctor` probes the addresses in the status, so they must include the one that works.
+		check.Equal(t, r.pm.Peer(id).Addresses, append(OwnAddresses(r.to), old))
 	}
 }
 

@@ -506,12 +506,12 @@ func (pm *PeerManager) trustedAddresses(p peer.ID) []ma.Multiaddr {
 }
 
 // reportedAddresses returns the addresses for a peer's status. Invitations are made from those, so it omits the hints
-// unless there is nothing else.
-func (pm *PeerManager) reportedAddresses(p peer.ID) []ma.Multiaddr {
+// that are not in use, unless there is nothing else.
+func (pm *PeerManager) reportedAddresses(p peer.ID) []string {
 	if trusted := pm.trustedAddresses(p); len(trusted) > 0 {
-		return trusted
+		return pm.network.sortObservedFirst(p, addrStrings(trusted))
 	}
-	return pm.knownAddresses(p)
+	return addrStrings(pm.knownAddresses(p))
 }
 
 // dial connects to a peer. It returns the function that records the result and the next dial time; see

@@ -151,7 +151,7 @@ func (pm *PeerManager) Peer(id peer.ID) PeerStatus {
 		ID:            id.String(),
 		Region:        pm.access.RegionOf(id),
 		Role:          pm.access.Role(id).String(),
-		Addresses:     addrStrings(pm.reportedAddresses(id)),
+		Addresses:     pm.reportedAddresses(id),
 		Connected:     pm.network.isConnected(id),
 		LatencyMillis: float64(pm.host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond),
 	}

@@ -31,7 +31,7 @@ const (
 	downloadsMax      = 2   // concurrent downloads
 
 	// requestsPerVoterMax is the only limit on the requests that a voter triggers. A request to a connected peer or
-	// a known voter never waits for others, so no region can keep this node from learning the voters of another.
+	// a known voter never waits for others, so no region can hide the changes that such a peer serves.
 	requestsPerVoterMax = 8
 
 	downloadTimeout = 10 * time.Minute
