@@ -37,6 +37,8 @@ const (
 type AddressBook struct {
 	path string // "" keeps the book in memory
 
+	saveMu sync.Mutex // held while the file is written; acquire it before mu
+
 	mu    sync.Mutex
 	peers map[peer.ID]bookEntry
 	dirty bool
@@ -147,6 +149,9 @@ func (b *AddressBook) encode() []byte {
 // Save writes the file atomically and syncs it. It does nothing if there is no file or nothing has changed. wrote
 // reports whether it attempted a write, even one that failed.
 func (b *AddressBook) Save() (wrote bool, err error) {
+	b.saveMu.Lock()
+	defer b.saveMu.Unlock()
+
 	b.mu.Lock()
 	nothingToWrite := b.path == "" || !b.dirty
 	b.mu.Unlock()

@@ -67,7 +67,7 @@ type timing struct {
 	exchangeInterval time.Duration // between two peer exchanges, each with one random connected peer
 	pingInterval     time.Duration
 	pingTimeout      time.Duration
-	saveInterval     time.Duration // minimum time between two writes of the address book
+	saveInterval     time.Duration // minimum time between two periodic writes of the address book
 	redialMin        time.Duration // after the first failed dial; doubled each time
 	redialMax        time.Duration
 	dialTimeout      time.Duration
@@ -549,6 +549,12 @@ func (pm *PeerManager) dial(p peer.ID) func(*peerState) {
 // clears the peer's backoff, and failure schedules a retry. See [PeerManager.startOperation].
 func (pm *PeerManager) handshake(p peer.ID) func(*peerState) {
 	err := pm.exchangePeers(p)
+
+	// A voter names the region's other voters. Don't wait for saveInterval: after a crash, this one may be gone.
+	if pm.access.Role(p) == Voter {
+		pm.saveAddressBook()
+	}
+
 	return func(s *peerState) {
 		now := time.Now()
 		if err == nil {

@@ -162,6 +162,21 @@ func TestPeerManager_ReconnectsFromAddressBook(t *testing.T) {
 	})
 }
 
+func TestHandshake_SavesVotersAtOnce(t *testing.T) {
+	fed := fsmtest.New(1, 3)
+	joined, other := idOf(t, fed.Nodes["a"][0]), idOf(t, fed.Nodes["a"][1])
+	record := PeerRecord{ID: []byte(other), Region: "a", Addresses: []string{testAddr(1).String()}}
+	w := newFakeNetwork(idOf(t, fsmtest.Key("replica")))
+	w.onCallJoin = func(peer.ID) (*joinResponse, error) { return &joinResponse{Peers: []PeerRecord{record}}, nil }
+
+	path := filepath.Join(t.TempDir(), "peers.json")
+	pm := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{BookPath: path, Logger: discardLogger()}, w)
+	defer pm.cancel()
+
+	pm.handshake(joined)
+	check.Equal(t, OpenAddressBook(path, discardLogger()).addressStrings(other), record.Addresses)
+}
+
 func TestLearn_IgnoresUnconfirmedPeers(t *testing.T) {
 	check.E2E(t)
 
