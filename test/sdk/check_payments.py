@@ -156,10 +156,10 @@ class Container:
         self.process, self.turns_left = process, turns
         self.lock = threading.Lock()
 
-    def count_turn(self, chance: random.Random) -> None:
+    def count_turn(self, kill_delay: float) -> None:
         self.turns_left -= 1
         if self.turns_left == 0:
-            threading.Timer(chance.uniform(0, 0.8), self.kill).start()
+            threading.Timer(kill_delay, self.kill).start()
 
     def kill(self) -> None:
         with self.lock:
@@ -220,7 +220,8 @@ class Fleet:
             has_begun = True
             match line.decode().strip().split(" ", 1):
                 case ["asking"]:
-                    container.count_turn(self.chance)
+                    # On a fast machine, all delayed kills can fall between tickets. So the first ones have no delay.
+                    container.count_turn(self.chance.uniform(0, 0.8) if self.interrupted else 0)
                 case ["told", result]:
                     attempt, text = json.loads(result)
                     self.told[ticket.order, attempt] = text
