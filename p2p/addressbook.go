@@ -186,8 +186,8 @@ func (b *AddressBook) Learn(p peer.ID, addresses []string) (hasNew bool) {
 	})
 }
 
-// Confirm stores addresses that this node has used or that p has sent itself, ahead of all others. It reports whether
-// any of them is new.
+// Confirm stores addresses that p has sent itself, or that a dial of a trusted address has reached, ahead of all
+// others. It reports whether any of them is new.
 func (b *AddressBook) Confirm(p peer.ID, addresses []string) (hasNew bool) {
 	return b.updateAddresses(p, func(known []string, confirmed int) ([]string, int) {
 		leading := filterDialable(slices.Concat(addresses, known[:confirmed]), known)
@@ -276,13 +276,14 @@ func (b *AddressBook) confirmedAddresses(p peer.ID) []string {
 	return e.addresses[:e.confirmed]
 }
 
-// PreferredAddresses returns the confirmed addresses of a peer or, if there are none, the hints. Use it for a host
-// without a [PeerManager], where wrong hints could keep libp2p from dialing the confirmed addresses.
-func (b *AddressBook) PreferredAddresses(p peer.ID) []ma.Multiaddr {
-	if confirmed := b.confirmedAddresses(p); len(confirmed) > 0 {
-		return parseDialable(confirmed)
-	}
-	return b.Addresses(p)
+// SplitAddresses returns the confirmed addresses of a peer and its hints. Dial them separately, because false hints
+// could keep libp2p from dialing the confirmed addresses.
+func (b *AddressBook) SplitAddresses(p peer.ID) (confirmed, hints []ma.Multiaddr) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	e := b.peers[p]
+	return parseDialable(e.addresses[:e.confirmed]), parseDialable(e.addresses[e.confirmed:])
 }
 
 // Peers returns all peers in the book, sorted.

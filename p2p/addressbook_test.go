@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestAddressBook_PersistsAddresses(t *testing.T) {
@@ -39,9 +40,11 @@ func TestAddressBook_PersistsAddresses(t *testing.T) {
 	if got := fmt.Sprint(again.Addresses(p)); got != fmt.Sprint([]ma.Multiaddr{testAddr(2), testAddr(1), testAddr(3)}) {
 		t.Errorf("addresses %s: want what the peer told last, what it told before, hearsay", got)
 	}
-	if got := fmt.Sprint(again.PreferredAddresses(p)); got != fmt.Sprint([]ma.Multiaddr{testAddr(2), testAddr(1)}) {
-		t.Errorf("the preferred addresses are %s, want the two confirmed ones", got)
-	}
+
+	confirmed, hints := again.SplitAddresses(p)
+	check.Equal(t, addrStrings(confirmed), []string{testAddr(2).String(), testAddr(1).String()})
+	check.Equal(t, addrStrings(hints), []string{testAddr(3).String()})
+
 	if !bytes.Equal(again.encode(), b.encode()) {
 		t.Error("it is written otherwise after it was read")
 	}

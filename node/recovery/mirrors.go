@@ -210,7 +210,20 @@ func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string
 		peers[region] = access.ForeignVoters(region)
 		for _, id := range peers[region] {
 			book.Learn(id, access.ListedAddresses(id))
-			h.Peerstore().AddAddrs(id, book.PreferredAddresses(id), peerstore.PermanentAddrTTL)
+
+			// Use hints only if there is nothing better, because false ones could use up the timeout of each dial.
+			addrs, hints := book.SplitAddresses(id)
+			if len(addrs) == 0 {
+				addrs = hints
+			}
+			h.Peerstore().AddAddrs(id, addrs, peerstore.PermanentAddrTTL)
+		}
+	}
+
+	// The document can be later than the address book.
+	for _, region := range trusted.Regions {
+		for _, voter := range region.Voters {
+			h.Peerstore().AddAddrs(p2p.PeerID(voter.NodeKey), p2p.Dialable(voter.Addresses), peerstore.PermanentAddrTTL)
 		}
 	}
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
@@ -260,4 +262,35 @@ func TestRecovery_SetsAsideReplacedStore(t *testing.T) {
 		}
 		return err
 	}))
+}
+
+func TestFindPeers_PrefersDocumentAndConfirmedAddressesToHints(t *testing.T) {
+	check.E2E(t)
+
+	const confirmed, documented, hint = "/ip4/192.0.2.1/tcp/1", "/ip4/192.0.2.2/tcp/1", "/ip4/192.0.2.3/tcp/1"
+	fed := fsmtest.New(2, 1, func(d *federation.Document) { d.Regions[1].Voters[0].Addresses = []string{documented} })
+	dataDir, err := datadir.Open(fed.DataDir(t, "a", 0))
+	check.NoError(t, err)
+	f := &fetch{FetchConfig: FetchConfig{DataDir: dataDir, Log: slog.New(slog.DiscardHandler)}}
+
+	foreign := p2p.PeerID(fed.Nodes["b"][0].Public())
+	book := p2p.OpenAddressBook(dataDir.Path(datadir.FilePeers), f.Log)
+	book.Confirm(foreign, []string{confirmed})
+	book.Learn(foreign, []string{hint})
+	_, err = book.Save()
+	check.NoError(t, err)
+
+	h, err := p2p.NewHost(p2p.Config{Key: fsmtest.Key("request")})
+	check.NoError(t, err)
+	defer h.Close()
+
+	_, err = f.findPeers(h, fed.Document)
+	check.NoError(t, err)
+
+	var got []string
+	for _, address := range h.Peerstore().Addrs(foreign) {
+		got = append(got, address.String())
+	}
+	slices.Sort(got)
+	check.Equal(t, got, []string{confirmed, documented})
 }

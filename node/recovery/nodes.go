@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
+	ma "github.com/multiformats/go-multiaddr"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/consensus/voters"
@@ -43,7 +44,8 @@ type NodeReport struct {
 	Error   string `json:"error,omitempty"` // why it did not respond
 
 	id      peer.ID
-	running bool // it is a voter that runs
+	running bool           // it is a voter that runs
+	hints   []ma.Multiaddr // addresses that only other nodes have named
 }
 
 // queryNodesIfVotersChanged asks the region's nodes, unless the working copy has the same voters as the last time. A
@@ -71,19 +73,12 @@ func (r *Recovery) queryNodesIfVotersChanged(ctx context.Context) error {
 
 // queryNodes finds out which nodes of the region respond, and how many entries they have.
 func (r *Recovery) queryNodes(ctx context.Context) error {
-	asker := voters.StatusClient{
-		Host:     r.host,
-		Region:   r.dataDir.Identity.Region,
-		Timeout:  recoveryAskTimeout,
-		OnStatus: func(peer.ID, *voters.NodeStatus) {},
-	}
-
 	var asking errgroup.Group
 	asking.SetLimit(recoveryAsksMax)
 	for i := range r.Report.Nodes {
 		asking.Go(func() error {
 			node := &r.Report.Nodes[i]
-			switch status, err := asker.Status(ctx, node.id); {
+			switch status, err := r.queryStatus(ctx, node); {
 			case errors.Is(err, p2p.ErrCallRefused):
 				node.Error = "it is running but does not recognize this node"
 				node.running = node.Votes
@@ -98,6 +93,30 @@ func (r *Recovery) queryNodes(ctx context.Context) error {
 		})
 	}
 	return asking.Wait()
+}
+
+// queryStatus requests a node's status at its trusted addresses, and then at its hints.
+func (r *Recovery) queryStatus(ctx context.Context, node *NodeReport) (*voters.NodeStatus, error) {
+	client := voters.StatusClient{
+		Host:     r.host,
+		Region:   r.dataDir.Identity.Region,
+		Timeout:  recoveryAskTimeout,
+		OnStatus: func(peer.ID, *voters.NodeStatus) {},
+	}
+
+	status, err := client.Status(ctx, node.id)
+	if err == nil || len(node.hints) == 0 || p2p.Connected(r.host, node.id) {
+		return status, err
+	}
+
+	// A voter that has moved may be known only by a hint, and a recovery would lose the proofs that it accepts. Hints
+	// never share a dial with trusted addresses, because a Byzantine region could choose them to use up the timeout.
+	addresses := r.host.Peerstore()
+	addresses.ClearAddrs(node.id)
+	addresses.AddAddrs(node.id, node.hints, peerstore.TempAddrTTL)
+	defer addresses.ClearAddrs(node.id)
+
+	return client.Status(ctx, node.id)
 }
 
 // checkMajority returns [ErrMajorityAlive] if enough of the region's voters can run.
@@ -133,13 +152,15 @@ func (r *Recovery) checkMajority(standing survivorState) error {
 	return nil
 }
 
-// findNodes lists the other nodes of the region in the report, and gives the host their addresses.
+// findNodes lists the other nodes of the region in the report, and gives the host their trusted addresses.
 func (r *Recovery) findNodes(active []registry.Voter) error {
 	r.Report.Nodes = nil
 	at := r.host.Peerstore()
+	book := p2p.OpenAddressBook(r.dataDir.Path(datadir.FilePeers), r.cfg.Log)
 	add := func(id peer.ID, name string, votes bool) {
 		if id != r.host.ID() && !slices.ContainsFunc(r.Report.Nodes, func(n NodeReport) bool { return n.id == id }) {
 			node := NodeReport{Name: cmp.Or(name, id.String()), Known: name != "", Votes: votes, id: id}
+			_, node.hints = book.SplitAddresses(id)
 			r.Report.Nodes = append(r.Report.Nodes, node)
 		}
 	}
@@ -164,17 +185,10 @@ func (r *Recovery) findNodes(active []registry.Voter) error {
 		add(id, voter.Name, true)
 	}
 
-	book := p2p.OpenAddressBook(r.dataDir.Path(datadir.FilePeers), r.cfg.Log)
 	foreign := r.foreignVoters()
 	for _, id := range book.Peers() {
-		// A voter's hints can come from a Byzantine region. A read replica's come from its own region, and may be all
-		// that it knows of a voter that has moved.
-		addrs := book.Addresses(id)
-		if r.dataDir.Votes() {
-			addrs = book.PreferredAddresses(id)
-		}
-
-		at.AddAddrs(id, addrs, peerstore.TempAddrTTL)
+		confirmed, _ := book.SplitAddresses(id)
+		at.AddAddrs(id, confirmed, peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, id) {
 			add(id, r.nameOf(id), false)
 		}

@@ -2,10 +2,17 @@ package recovery
 
 import (
 	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestCheckMajority_RefusesWhileRegionCanRun(t *testing.T) {
@@ -33,4 +40,43 @@ func TestCheckMajority_RefusesWhileRegionCanRun(t *testing.T) {
 			wantError(t, name, err, c.says)
 		}
 	}
+}
+
+// The other two voters have moved, and the stopped one has heard of their new addresses only from a third node.
+func TestOpen_FindsMovedVotersByHints(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	fed := fsmtest.New(1, 3)
+	var dirs []string
+	var nodes []*node.Node
+	for i := range 3 {
+		cfg := node.Config{DataDir: fed.DataDir(t, "a", i), Listen: []string{"/ip4/127.0.0.1/tcp/0"}}
+		if i > 0 {
+			cfg.Join = nodes[0].Addresses()
+		}
+
+		started, err := node.Start(t.Context(), cfg)
+		check.NoError(t, err)
+		t.Cleanup(func() { _ = started.Close() })
+		dirs = append(dirs, cfg.DataDir)
+		nodes = append(nodes, started)
+	}
+	check.NoError(t, node.AwaitReady(t.Context(), nodes...))
+	check.NoError(t, nodes[0].Close())
+
+	path := filepath.Join(dirs[0], datadir.FilePeers)
+	check.NoError(t, os.Remove(path))
+	book := p2p.OpenAddressBook(path, slog.New(slog.DiscardHandler))
+	for _, moved := range nodes[1:] {
+		current, err := p2p.ParseAddress(moved.Addresses()[0])
+		check.NoError(t, err)
+		book.Confirm(current.ID, []string{"/ip4/127.0.0.1/tcp/1"})
+		book.Learn(current.ID, []string{current.Addrs[0].String()})
+	}
+	_, err := book.Save()
+	check.NoError(t, err)
+
+	_, err = Open(t.Context(), Config{DataDir: dirs[0], Operator: fed.Operators["a"]})
+	check.ErrorIs(t, err, ErrMajorityAlive)
 }
