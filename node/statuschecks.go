@@ -70,7 +70,7 @@ func (n *Node) startStatusChecks() error {
 		Acknowledged:         n.voter.acknowledgedIndex,
 		Duplicates:           n.checks.duplicates,
 		CommitLatencyBuckets: n.history.CommitLatencyBuckets,
-		Addresses:            func(p peer.ID) []string { return n.peers.manager.Peer(p).Addresses },
+		Addresses:            func(p peer.ID) []string { return n.peers.manager.ProbeAddresses(p) },
 	})
 	if err != nil {
 		return err

@@ -248,7 +248,9 @@ func AddressRecorder(h host.Host) func(peer.ID, []string) {
 	return func(p peer.ID, addresses []string) {
 		// In the peerstore, they could slip into a running dial of the trusted addresses.
 		if d := dialerOf(h); d != nil && d.isVoter(p) {
-			d.manager.book.Learn(p, addresses)
+			if d.manager.book.Learn(p, addresses) {
+				clearDialBackoff(h, p) // the dialer tries no hints during the backoff of the old addresses
+			}
 			return
 		}
 

@@ -44,6 +44,7 @@ type dialer struct {
 	manager *PeerManager
 	running singleflight.Group // by peer ID, because concurrent dials would mix their addresses in the peerstore
 
+	dialing      sync.RWMutex  // read-locked by each dial, which can outlive its callers
 	unknownSlots chan struct{} // semaphore for unknownDialsMax
 }
 
@@ -57,6 +58,12 @@ func dialerOf(h host.Host) *dialer {
 		return assembled.dialer.Load()
 	}
 	return nil
+}
+
+// wait blocks until the running dials have ended.
+func (d *dialer) wait() {
+	d.dialing.Lock()
+	defer d.dialing.Unlock()
 }
 
 // isVoter reports whether p is a voter of any region.
@@ -124,6 +131,9 @@ func (d *dialer) connect(ctx context.Context, to peer.AddrInfo) error {
 
 // dial connects to a peer at a trusted address if possible, and otherwise at a hint.
 func (d *dialer) dial(ctx context.Context, to peer.AddrInfo) error {
+	d.dialing.RLock()
+	defer d.dialing.RUnlock()
+
 	// The previous dial may have just connected at a hint, which dialTrusted must not confirm.
 	if Connected(d.host, to.ID) {
 		return nil
@@ -191,7 +201,7 @@ func (d *dialer) dialAndProbe(
 		}
 	})
 
-	// During libp2p's backoff, the hints have failed recently too.
+	// During libp2p's backoff, the hints have failed recently too. A new hint in the address book clears the backoff.
 	err = d.dialTrusted(ctx, p, trusted, peerDialTimeout)
 	if err == nil || errors.Is(err, swarm.ErrDialBackoff) {
 		cancel()

@@ -130,7 +130,8 @@ func TestDialer_IgnoresHintsWhileTrustedAddressWorks(t *testing.T) {
 				return nil
 			})
 
-			// Probes use this resolver instead. One starts only if the test is paused.
+			// If the test is paused for longer than trustedHeadStart, the dialer resolves the hints to probe them. That is
+			// not a failure, so it gets its own resolver, while libp2p keeps the one above.
 			r.from.resolver = newDNSResolver(staticResolver{})
 			r.pm.book.Confirm(r.to.ID(), OwnAddresses(r.to))
 			addHints(r)
@@ -162,9 +163,22 @@ func TestDialer_FindsMovedPeerByHint(t *testing.T) {
 		r.pm.book.confirmSent(id, sent, sortObservedFirst(r.from, id, sent))
 		check.Equal(t, r.pm.book.confirmedAddresses(id), sent)
 
-		// `bizra doctor` probes the addresses in the status, so they must include the one that works.
-		check.Equal(t, r.pm.Peer(id).Addresses, append(OwnAddresses(r.to), old))
+		// `bizra doctor` must probe the hint, but invitations are made from the status and must not contain it.
+		check.Equal(t, r.pm.ProbeAddresses(id), append(OwnAddresses(r.to), old))
+		check.Equal(t, r.pm.Peer(id).Addresses, sent)
 	}
+}
+
+func TestDialer_TriesRecordedHintDuringBackoff(t *testing.T) {
+	check.E2E(t)
+
+	const old = "/ip4/127.0.0.1/tcp/1"
+	r := newDialerRig(t, nil)
+	r.pm.book.Confirm(r.to.ID(), []string{old})
+	r.from.swarm.Backoff().AddBackoff(r.to.ID(), ma.StringCast(old))
+
+	AddressRecorder(r.from)(r.to.ID(), OwnAddresses(r.to))
+	check.Equal(t, r.connect(t), OwnAddresses(r.to)[0])
 }
 
 // The peer's second address simulates an attacker's proxy. The trusted one fails only once, as during a restart.
@@ -270,5 +284,29 @@ func TestDialer_SamplesHintsEqually(t *testing.T) {
 		if len(hints) <= hintsPerDialMax && !ma.Contains(sample, honest) {
 			t.Errorf("%d hints gave %v, without the honest one", len(hints), sample)
 		}
+	}
+}
+
+func TestPeerManager_CloseWaitsForAbandonedDial(t *testing.T) {
+	check.E2E(t)
+
+	// The caller gives up during the lookup of a hint. The lookup then outlasts the cancellation of the dial.
+	ctx, abandon := context.WithCancel(t.Context())
+	var hasEnded atomic.Bool
+	var r *dialerRig
+	r = newDialerRig(t, func(string) staticResolver {
+		abandon()
+		<-r.pm.ctx.Done()
+		<-time.After(100 * time.Millisecond)
+		hasEnded.Store(true)
+		return nil
+	})
+
+	r.pm.book.Learn(r.to.ID(), []string{"/dns4/slow.example/tcp/1"})
+	check.ErrorIs(t, r.from.Connect(ctx, peer.AddrInfo{ID: r.to.ID()}), context.Canceled)
+
+	check.NoError(t, r.pm.Close())
+	if !hasEnded.Load() {
+		t.Error("Close returned while a dial was running")
 	}
 }

@@ -267,11 +267,13 @@ func (pm *PeerManager) Close() error {
 		err = pm.server.Close()
 		pm.host.Network().StopNotify(pm.notify)
 	}
-	if assembled, ok := pm.host.(*assembledHost); ok {
-		assembled.dialer.Store(nil)
-	}
 
 	pm.cancel()
+	if d := dialerOf(pm.host); d != nil {
+		d.host.dialer.Store(nil)
+		d.wait()
+	}
+
 	pm.connTask.Stop()
 	pm.exchangeTask.Stop()
 	pm.probeTask.Stop()
@@ -505,13 +507,18 @@ func (pm *PeerManager) trustedAddresses(p peer.ID) []ma.Multiaddr {
 	return parseDialable(slices.Concat(pm.book.confirmedAddresses(p), joined, pm.access.documentAddresses(p)))
 }
 
-// reportedAddresses returns the addresses for a peer's status. Invitations are made from those, so it omits the hints
-// that are not in use, unless there is nothing else.
+// reportedAddresses returns the addresses for a peer's status. Invitations are made from those, and an invited node
+// trusts them. So it omits the hints, even one that is in use, unless there is nothing else.
 func (pm *PeerManager) reportedAddresses(p peer.ID) []string {
 	if trusted := pm.trustedAddresses(p); len(trusted) > 0 {
-		return pm.network.sortObservedFirst(p, addrStrings(trusted))
+		return addrStrings(trusted)
 	}
 	return addrStrings(pm.knownAddresses(p))
+}
+
+// ProbeAddresses returns the addresses at which to [Probe] a peer: those of its status, and any hint that is in use.
+func (pm *PeerManager) ProbeAddresses(p peer.ID) []string {
+	return pm.network.sortObservedFirst(p, pm.reportedAddresses(p))
 }
 
 // dial connects to a peer. It returns the function that records the result and the next dial time; see

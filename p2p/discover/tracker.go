@@ -30,8 +30,8 @@ const (
 	sharedRequestsMax = 256 // running or waiting
 	downloadsMax      = 2   // concurrent downloads
 
-	// requestsPerVoterMax is the only limit on the requests that a voter triggers. A request to a connected peer or
-	// a known voter never waits for others, so no region can hide the changes that such a peer serves.
+	// requestsPerVoterMax limits the requests that each voter triggers. A request to a connected peer or a known voter
+	// never waits for others, so no region can hide the changes that such a peer serves.
 	requestsPerVoterMax = 8
 
 	downloadTimeout = 10 * time.Minute

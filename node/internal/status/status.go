@@ -358,7 +358,7 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	voters := rp.reachability.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) wire.VoterReachability {
 		v := wire.VoterReachability{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
-		outbound.Go(func() { v.To = probeVoter(ctx, p, rp.PeerManager.Peer(p).Addresses) })
+		outbound.Go(func() { v.To = probeVoter(ctx, p, rp.PeerManager.ProbeAddresses(p)) })
 		r, err := rp.StatusClient.Probe(ctx, p)
 		v.From = wire.ProbeResult{Address: r.Address, Fault: r.Fault}
 		if err != nil {
