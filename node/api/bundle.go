@@ -18,13 +18,21 @@ type draftBundle struct {
 	size int64 // number of entries that its certificate covers
 }
 
-// addApprovalAndResult adds to a bundle the entry that approved its tool call, and the one that reports the result. It
-// omits what this node has pruned, which a verifier reports as not included. complete is false if the ledger has a
-// result that the bundle's certificate does not cover yet.
-func (s *Server) addApprovalAndResult(r *http.Request, state view, bundle draftBundle) (complete bool, _ error) {
+// addCallEvidence adds to a tool call's bundle its federation document, the entry that approved the call, and the
+// one that reports the result. It omits what this node has pruned, which a verifier reports as not included. complete
+// is false if the ledger has a result that the bundle's certificate does not cover yet.
+func (s *Server) addCallEvidence(r *http.Request, state view, bundle draftBundle) (complete bool, _ error) {
 	recorded, err := entry.Parse(bundle.Entry.Data)
 	if err != nil {
 		return false, err
+	}
+
+	if recorded.IsCall() {
+		doc, err := state.Document()
+		if err != nil {
+			return false, err
+		}
+		bundle.EnsureDocument(doc)
 	}
 
 	// The agent that used an approval may see it, although another key has signed it.
@@ -98,7 +106,7 @@ func (s *Server) getBundle(
 }
 
 // entryBundle returns the encoded bundle of an entry, and sets the size that w waits for. See
-// [Server.addApprovalAndResult] for complete.
+// [Server.addCallEvidence] for complete.
 func (s *Server) entryBundle(
 	r *http.Request, v view, w *waitSpec, index int64,
 ) (_ json.RawMessage, complete bool, _ error) {
@@ -149,11 +157,11 @@ func (v view) bundleUnderCheckpoint(
 	return draftBundle{b, unsigned.Size}, err
 }
 
-// finishBundle calls [Server.addApprovalAndResult], and encodes the bundle.
+// finishBundle calls [Server.addCallEvidence], and encodes the bundle.
 func (s *Server) finishBundle(
 	r *http.Request, v view, bundle draftBundle,
 ) (_ json.RawMessage, complete bool, err error) {
-	if complete, err = s.addApprovalAndResult(r, v, bundle); err != nil {
+	if complete, err = s.addCallEvidence(r, v, bundle); err != nil {
 		return nil, false, err
 	}
 

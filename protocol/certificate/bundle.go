@@ -9,7 +9,9 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
@@ -41,7 +43,7 @@ type Bundle struct {
 	// Attachments holds the envelope's attachments that the bundle's creator chose to disclose, and the request text.
 	Attachments []attachment.Attachment
 	// Documents is the chain from an earlier federation document to the one that the certificate references. The first
-	// element has no signatures. Documents is empty if the certificate references version 1.
+	// element has no signatures. Documents may be empty; see [Bundle.EnsureDocument].
 	Documents []entry.Adoption
 	// Anchors links the certificate to the entry's federation; see [AnchorChain]. It is empty if the entry belongs to
 	// the federation that signed the certificate.
@@ -103,6 +105,23 @@ func (c *AnchorChain) appendAnchors(data []byte) []byte {
 
 	// The closing bracket replaces the last comma.
 	return append(data[:len(data)-1], "],"...)
+}
+
+// EnsureDocument adds doc to a bundle without documents, if the certificate references doc and it fits. A tool call's
+// bundle needs it, because a verifier repeats the leader's analysis under the constitution of that time, and may by then
+// have only a later document.
+func (b *Bundle) EnsureDocument(doc *federation.Document) {
+	if len(b.Documents) > 0 {
+		return
+	}
+
+	point, err := checkpoint.ParseUnverified(b.Certificate)
+	if err != nil || point.DocumentDigest != doc.Digest() {
+		return
+	}
+	if text := doc.Canonical(); len(text) <= DocumentsBytesMax {
+		b.Documents = []entry.Adoption{{Version: doc.Version, Document: text}}
+	}
 }
 
 // appendCertificateAndDocuments appends the JSON fields "certificate" and "documents", the chain of federation

@@ -280,9 +280,14 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 
-	trustedVersion := v.doc.Version
-	isOtherFederation := point.Federation() != v.doc.Name
-	v.doc, err = followBundleDocuments(v.doc, point, v.documents)
+	trusted := v.doc
+	isOtherFederation := point.Federation() != trusted.Name
+	v.doc, err = followBundleDocuments(trusted, point, v.documents)
+
+	// If the trusted document is unrelated to the certificate, report that instead of where the bundle's chain fails.
+	if err != nil && (isOtherFederation || point.Document == trusted.Version) {
+		err = cmp.Or(CheckDocument(point, trusted), err)
+	}
 
 	// The next step uses only the keys of the trusted document, so referencing an earlier version does not help a
 	// quorum of retired keys.
@@ -308,17 +313,17 @@ func (v *bundleVerifier) checkDocument() (string, error) {
 		return "", fmt.Errorf(
 			"%w. Use that federation's document. To verify against the root federation's document, "+
 				"save the bundle with --wait root", err)
-	case len(v.documents) > 0 && v.documents[0].Version > trustedVersion:
+	case len(v.documents) > 0 && v.documents[0].Version > trusted.Version:
 		return "", fmt.Errorf("%w. The bundle's documents begin after the provided one: "+
 			"update that with `bizra federation show FILE --follow --json`", err)
 	default:
 		return "", err
 	}
 
-	if trustedVersion < point.Document {
+	if trusted.Version < point.Document {
 		return fmt.Sprintf(
 			"version %d, adopted after version %d with signatures of the regions or their operators; digest %x",
-			point.Document, trustedVersion, point.DocumentDigest), nil
+			point.Document, trusted.Version, point.DocumentDigest), nil
 	}
 	return fmt.Sprintf("matches: version %d, digest %x", point.Document, point.DocumentDigest), nil
 }

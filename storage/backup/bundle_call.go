@@ -11,12 +11,13 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 )
 
-// addCall adds the approval and the result of a bundle's entry, as far as the backup of size entries has them. A backup
-// has no state with which to prove that a call has no result.
-func (d Dir) addCall(b *certificate.Bundle, tiles *audit.Tiles, size int64) error {
+// addCall adds the federation document, the approval and the result of a bundle's call, as far as the backup of size
+// entries has them. A backup has no state with which to prove that a call has no result.
+func (d Dir) addCall(b *certificate.Bundle, doc *federation.Document, tiles *audit.Tiles, size int64) error {
 	recorded, err := audit.ParseEntry(b.Entry.Data)
 	if err != nil {
 		return err
@@ -26,6 +27,9 @@ func (d Dir) addCall(b *certificate.Bundle, tiles *audit.Tiles, size int64) erro
 		return err
 	}
 
+	if recorded.IsCall() {
+		b.EnsureDocument(doc)
+	}
 	if grant := recorded.Grant(); grant != 0 && grant >= start.First {
 		if b.Approval, err = includeWithProof(tiles, grant); err != nil {
 			return err
