@@ -190,7 +190,7 @@ func TestPages_ShowRulesAndTheirCalls(t *testing.T) {
 	}
 
 	s.requestRefundApproval(900)
-	expectWords(t, s.get("/approvals", http.StatusOK), "goodwill amount=900 An identical call ran ")
+	expectWords(t, s.get("/approvals", http.StatusOK), "goodwill amount=900 An identical call was allowed ")
 }
 
 func TestGovernancePage_ShowsLocalRuleLayers(t *testing.T) {

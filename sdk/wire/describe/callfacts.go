@@ -40,8 +40,8 @@ func Policy(c *wire.Call) string {
 	return fmt.Sprintf("version %d (%.8s)", c.PolicyVersion, c.Policy)
 }
 
-// EqualCalls describes the identical calls that have already run, with times in now's time zone. It returns "" if equal
-// is nil.
+// EqualCalls describes the identical calls that were allowed, with times in now's time zone. It never says that one
+// ran, because its result may be unreported. It returns "" if equal is nil.
 func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 	if equal == nil {
 		return ""
@@ -64,12 +64,12 @@ func EqualCalls(equal *wire.EqualCalls, now time.Time) string {
 			"earlier calls to this tool, most recently " + when + "; have it checked in the audit log"
 	}
 
-	text := fmt.Sprintf("%d identical calls ran, most recently %s", equal.Count, when)
+	text := fmt.Sprintf("%d identical calls were allowed, most recently %s", equal.Count, when)
 	switch equal.Count {
 	case 0:
 		return "an identical call was allowed " + when + ", but its agent reports that it did not run"
 	case 1:
-		text = "an identical call ran " + when
+		text = "an identical call was allowed " + when
 	}
 
 	if equal.NotRun > 0 {

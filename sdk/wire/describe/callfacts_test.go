@@ -47,8 +47,8 @@ func TestEqualCalls(t *testing.T) {
 		want  string
 	}{
 		{nil, ""},
-		{&wire.EqualCalls{Count: 1, At: today, Entry: 15}, "an identical call ran at 15:36 (entry 15)"},
-		{&wire.EqualCalls{Count: 2, At: earlier}, "2 identical calls ran, most recently on 2026-11-30 at 09:05"},
+		{&wire.EqualCalls{Count: 1, At: today, Entry: 15}, "an identical call was allowed at 15:36 (entry 15)"},
+		{&wire.EqualCalls{Count: 2, At: earlier}, "2 identical calls were allowed, most recently on 2026-11-30 at 09:05"},
 		{
 			&wire.EqualCalls{NotRun: 1, At: today},
 			"an identical call was allowed at 15:36, but its agent reports that it did not run",
