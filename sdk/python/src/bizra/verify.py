@@ -401,7 +401,7 @@ def _check_attachments(data: Object | None, attachments: list[Object]) -> None:
     for text in attachments:
         got = text_digest(bytes.fromhex(text["salt"]), text["text"])
         hashes = [digest["sha256"] for digest in unused]
-        need(got["sha256"] in hashes, "an attachment does not match any digest in the proof")
+        need(got["sha256"] in hashes, "its arguments or another attachment differ from what the agent signed")
         signed = unused.pop(hashes.index(got["sha256"]))
         same = signed["length"] == got["length"] and abs(signed["entropy"] - got["entropy"]) <= 0.0101
         need(same, "an attachment's length or entropy differs from the signed value")

@@ -126,7 +126,7 @@ export function checkAttachments(data: Json, attachments: { salt: string; text: 
   const open = digestsIn(data);
   for (const [i, { salt, text }] of attachments.entries()) {
     const sum = sha(hexToBytes(salt), utf8(text)), at = open.findIndex((d) => d.sha256 === sum);
-    need(at >= 0, `the proof has no digest for attachment ${i}`);
+    need(at >= 0, "its arguments or another attachment differ from what the agent signed");
     const [signed] = open.splice(at, 1), points = [...text], counts = new Map<string, number>();
     for (const c of points) counts.set(c, (counts.get(c) ?? 0) + 1);
     const mean = [...counts.values()].reduce((sum, n) => sum + n * Math.log(n), 0) / points.length;
