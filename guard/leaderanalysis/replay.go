@@ -17,7 +17,7 @@ import (
 const (
 	Confirmed     = "replayed locally; matches the leader's result"
 	Private       = "not possible: the input is private, so the effects are self-reported by the sender"
-	Unavailable   = "not confirmed: the arguments are not included, so this relies on the leader"
+	Unavailable   = "not checked: the arguments are not included, so this relies on the leader"
 	OtherRules    = "replayed locally; matches, but the leader also applied rules that this federation document lacks"
 	NoDirectories = "NOT CONFIRMED: the local result differs, but the call's directories are not included"
 	OtherGuard    = "NOT CONFIRMED: the local result differs, but the leader reports a different guard version"

@@ -351,7 +351,7 @@ func summarizeOutcome(o *entry.Outcome) string {
 	case o.Epoch != nil:
 		return fmt.Sprintf("The market settled epoch %d.", o.Epoch.Number)
 	case o.Step != nil:
-		return fmt.Sprintf("A step toward version %d of the federation document: %s.", o.Step.Version, o.Step.Step)
+		return fmt.Sprintf("Step %s for version %d of the federation document.", o.Step.Step, o.Step.Version)
 	case o.DocumentDigest != "":
 		return fmt.Sprintf("The region started its ledger under version %d of the federation document.", o.Document)
 	}

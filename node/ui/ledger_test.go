@@ -120,6 +120,7 @@ func TestLedgerPage(t *testing.T) {
 	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "This entry was not found.") {
 		t.Errorf("a missing entry: %s", visibleText(text))
 	}
+	expectWords(t, s.get("/sessions/unopened", http.StatusNotFound), "first call was held or denied")
 
 	s.get("/ledger?gate=garden", http.StatusBadRequest)
 	s.get("/ledger/0/proof", http.StatusNotFound)

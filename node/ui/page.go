@@ -361,7 +361,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		shown = unknownContent("This node may be out of date.",
 			req.state.Node+" has no data for this page, but its region might. See the Network page for details.")
 	case err != nil:
-		shown = h.errorContent(r, err)
+		shown = h.errorContent(req, err)
 	}
 
 	f := &frame{Page: shown.page, Title: shown.title, Version: h.version, Menu: buildMenu(shown.page), Data: shown.data}
@@ -426,7 +426,8 @@ func (h *Handler) logFailure(r *http.Request, message string, err error) {
 	}
 }
 
-func (h *Handler) errorContent(r *http.Request, err error) *content {
+func (h *Handler) errorContent(req *request, err error) *content {
+	r := req.Request
 	page := &failedPage{}
 	one, many := subjectOf(r)
 	shown := &content{page: "failed", title: "Unavailable", data: page}
@@ -455,6 +456,9 @@ func (h *Handler) errorContent(r *http.Request, err error) *content {
 		shown.status = http.StatusNotFound
 		page.Lead = "This " + one + " was not found."
 		page.Text = "It may belong to another region or machine, or be older than this node's retention period."
+		if one == "session" {
+			page.Text += " A session whose first call was held or denied has not opened yet."
+		}
 	case filtered || refusal.Status == http.StatusBadRequest:
 		shown.status = http.StatusBadRequest
 		page.Lead = "This URL is not a valid filter for " + many + "."
@@ -464,6 +468,9 @@ func (h *Handler) errorContent(r *http.Request, err error) *content {
 		shown.status = http.StatusBadGateway
 		page.Lead = "This page is temporarily unavailable."
 		page.Text = format.Capitalize(reasonOf(err))
+		if refusal.Status == 0 && req.state.err != nil {
+			page.Text = "No node is responding. " + h.cfg.Unreachable
+		}
 	}
 
 	return shown

@@ -312,7 +312,7 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 		fmt.Fprintln(w, "attended\tconfirmations it reports count as approvals")
 	}
 
-	fmt.Fprintf(w, "entries\t%d accepted, %d denied\n", agent.Accepted, agent.Refused)
+	fmt.Fprintf(w, "entries\t%d accepted, %d denied or held\n", agent.Accepted, agent.Refused)
 	fmt.Fprintf(w, "reputation\t%.2f\n", agent.Reputation)
 
 	breaker := agent.Breaker.String()
@@ -326,7 +326,7 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	if agent.SelfRegistered {
 		shared = ", shared by all self-registered agents"
 	} else if agent.Quotas.Shared {
-		shared = ", shared by all agents from the same invitation"
+		shared = ", shared by all agents from the same invitation or login"
 	}
 	fmt.Fprintf(w, "quota\t%s this minute, %s today%s\n",
 		quotaText(agent.Quotas.Minute), quotaText(agent.Quotas.Day), shared)

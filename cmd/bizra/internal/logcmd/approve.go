@@ -260,6 +260,10 @@ func (opts *approveOptions) decideCall(
 	if err := approver.Decide(ctx, call, decision, ask); err != nil {
 		return err
 	}
+
+	if call.Approved() && !opts.deny && !opts.end {
+		cli.Remark(cmd, "The call was already approved. Your approval replaces the earlier one.")
+	}
 	return showDecided(cmd, call, decision)
 }
 

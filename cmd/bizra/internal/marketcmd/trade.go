@@ -195,6 +195,10 @@ func newCmdPay() *cobra.Command {
 }
 
 func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	if args[0] == "" {
+		return usage.Errorf("the recipient is empty: specify the name of an owner")
+	}
+
 	amount, err := market.ParseCredits(args[1])
 	if err != nil {
 		return usage.Mark(err)

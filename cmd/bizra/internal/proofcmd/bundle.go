@@ -85,7 +85,7 @@ the analysis depends on. Exported copies cannot be erased. Use --no-arguments to
 remains valid. Use --with-attachments to include all other attachments, such as descriptions and output.
 This requires the reader role, and a voter or backup as the source.`,
 		Example: `  bizra bundle 7564d2… --key agent.key --out bundle.json
-  bizra bundle --call 1 --out call.json
+  bizra bundle --call 5c1e90ab77d4-36 --out call.json
   bizra bundle 5c1e07a2b9d4 --no-arguments --out refund.json
   bizra bundle 4711 --backup /backup/eu --out old.json
   bizra bundle --session build-17 > session.json

@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -40,8 +39,7 @@ func Read(cmd *cobra.Command, path string, of effect.Layer, below *settings.Poli
 			cli.Note(cmd, "If %s only adds rules to a constitution, add --layer region, person or project.", path)
 		}
 	}
-	err = fmt.Errorf("invalid constitution %s; run `bizra check --constitution %s` to list its errors:\n%w",
-		path, format.Shell(path), err)
+	err = fmt.Errorf("invalid constitution %s:\n%w", path, err)
 	return nil, userfile.ParseError(path, text, userfile.Constitution, err)
 }
 

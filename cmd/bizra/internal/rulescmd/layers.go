@@ -147,12 +147,17 @@ func (opts *evaluationOptions) loadPolicy(cmd *cobra.Command) (*settings.Policy,
 		}
 		return file.Policy, nil
 	}
+
+	home, _ := target.HomeIfSetUp() // localPolicy reports the error
 	if !opts.WantsRegion() {
+		if home == nil {
+			cli.Remark(cmd, "Using the built-in rules. For a region's rules, start `bizra dev`, log in or add --node.")
+		}
 		return localPolicy()
 	}
 
 	asksAboutOthers := opts.describesAgent() || len(opts.NamedNodes()) > 0
-	if home, _ := target.HomeIfSetUp(); home != nil && !asksAboutOthers {
+	if home != nil && !asksAboutOthers {
 		cli.Note(cmd, "Using this machine's rules. To evaluate as an agent in your region, add --agent NAME.")
 		return home.Policy()
 	}
