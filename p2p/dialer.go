@@ -63,7 +63,7 @@ func dialerOf(h host.Host) *dialer {
 // wait blocks until the running dials have ended.
 func (d *dialer) wait() {
 	d.dialing.Lock()
-	defer d.dialing.Unlock()
+	d.dialing.Unlock() //nolint:gocritic,staticcheck // acquiring the lock is the wait
 }
 
 // isVoter reports whether p is a voter of any region.

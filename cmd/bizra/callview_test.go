@@ -206,7 +206,7 @@ func TestApprovalState(t *testing.T) {
 		`^approved until \w+ \d+ \d\d:\d\d$`:       {Request: wire.Request{State: outcome.RequestApproved, Until: until(48 * time.Hour)}},
 		`^waiting for team finance$`:               {Request: waiting, NeedsOtherKey: true},
 		`^cannot be approved here$`:                {Request: waiting, Warning: "the call has changed"},
-		`^waiting; an identical call was allowed`:          {Request: ranBefore(wire.EqualCalls{Count: 1})},
+		`^waiting; an identical call was allowed`:  {Request: ranBefore(wire.EqualCalls{Count: 1})},
 		`^waiting; an identical call may have run`: {Request: ranBefore(wire.EqualCalls{Unknown: true, At: "2026-01-02T03:04:05Z"})},
 	} {
 		if got := callview.ApprovalState(&call); !regexp.MustCompile(want).MatchString(got) {

@@ -193,7 +193,7 @@ func (f *fetch) requestKey() (*pci.PrivateKey, error) {
 
 // findPeers returns [mirrorfetch.Config.Peers], and gives the host their addresses. Only a surviving node knows more
 // than the document.
-func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string][]peer.ID, error) {
+func (f *fetch) findPeers(self host.Host, trusted *federation.Document) (map[string][]peer.ID, error) {
 	access := p2p.NewAccess(p2p.AccessConfig{Region: f.DataDir.Identity.Region})
 	if err := access.SetDocument(trusted); err != nil {
 		return nil, err
@@ -205,31 +205,33 @@ func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string
 	}
 
 	peers := map[string][]peer.ID{}
+	known := self.Peerstore()
 	book := p2p.OpenAddressBook(f.DataDir.Path(datadir.FilePeers), f.Log)
 	for _, region := range access.ForeignRegions() {
 		peers[region] = access.ForeignVoters(region)
 		for _, id := range peers[region] {
 			book.Learn(id, access.ListedAddresses(id))
 
-			// Use hints only if there is nothing better, because false ones could use up the timeout of each dial.
+			// False hints could use up the timeout of each dial, so skip them if an address is confirmed. The document
+			// alone is not enough, because the voter may have moved since.
 			addrs, hints := book.SplitAddresses(id)
 			if len(addrs) == 0 {
 				addrs = hints
 			}
-			h.Peerstore().AddAddrs(id, addrs, peerstore.PermanentAddrTTL)
+			known.AddAddrs(id, addrs, peerstore.PermanentAddrTTL)
 		}
 	}
 
 	// The document can be later than the address book.
 	for _, region := range trusted.Regions {
 		for _, voter := range region.Voters {
-			h.Peerstore().AddAddrs(p2p.PeerID(voter.NodeKey), p2p.Dialable(voter.Addresses), peerstore.PermanentAddrTTL)
+			known.AddAddrs(p2p.PeerID(voter.NodeKey), p2p.Dialable(voter.Addresses), peerstore.PermanentAddrTTL)
 		}
 	}
 
-	named, err := p2p.ParseAddresses(h.ID(), f.Join)
+	named, err := p2p.ParseAddresses(self.ID(), f.Join)
 	for _, node := range named {
-		h.Peerstore().AddAddrs(node.ID, node.Addrs, peerstore.PermanentAddrTTL)
+		known.AddAddrs(node.ID, node.Addrs, peerstore.PermanentAddrTTL)
 		peers[""] = append(peers[""], node.ID)
 	}
 	return peers, err

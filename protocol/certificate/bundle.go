@@ -108,8 +108,8 @@ func (c *AnchorChain) appendAnchors(data []byte) []byte {
 }
 
 // EnsureDocument adds doc to a bundle without documents, if the certificate references doc and it fits. A tool call's
-// bundle needs it, because a verifier repeats the leader's analysis under the constitution of that time, and may by then
-// have only a later document.
+// bundle needs it: a verifier repeats the leader's analysis under the call's constitution, but may have only a later
+// document.
 func (b *Bundle) EnsureDocument(doc *federation.Document) {
 	if len(b.Documents) > 0 {
 		return

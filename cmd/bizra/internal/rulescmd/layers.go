@@ -148,9 +148,9 @@ func (opts *evaluationOptions) loadPolicy(cmd *cobra.Command) (*settings.Policy,
 		return file.Policy, nil
 	}
 
-	home, _ := target.HomeIfSetUp() // localPolicy reports the error
+	home, homeErr := target.HomeIfSetUp()
 	if !opts.WantsRegion() {
-		if home == nil {
+		if home == nil && homeErr == nil {
 			cli.Remark(cmd, "Using the built-in rules. For a region's rules, start `bizra dev`, log in or add --node.")
 		}
 		return localPolicy()
