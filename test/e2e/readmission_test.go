@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -169,6 +170,29 @@ func awaitVotes(t *testing.T, receipt *outcome.Receipt, regions ...*Region) {
 	}
 }
 
+// forceVotes waits until each region has voted for the entry of a receipt. A region casts no vote for a checkpoint that
+// already has a certificate, so the agent adds entries until every region has been in time for one.
+func forceVotes(t *testing.T, agent *workload.Agent, receipt *outcome.Receipt, regions ...*Region) {
+	t.Helper()
+	hasVote := func(origin wire.RegionStatus) bool {
+		return origin.Region == receipt.Region && origin.Voted > *receipt.Index
+	}
+
+	added := 0
+	for _, r := range regions {
+		Await(t, "wait until "+r.Name+" has voted for the entry", func(ctx context.Context) error {
+			status, err := r.Voters[0].Status(ctx)
+			if err != nil || slices.ContainsFunc(status.Regions, hasVote) {
+				return err
+			}
+
+			added++
+			awaitFinality(t, agent, workload.OpenStep(receipt.Region, fmt.Sprint("vote-", added)), Patience, nil)
+			return errors.New("no vote yet")
+		})
+	}
+}
+
 // awaitRegions waits until a condition holds for what a region's first voter knows about each other region.
 func awaitRegions(t *testing.T, r *Region, what string, holds func(wire.RegionStatus) bool) {
 	t.Helper()
@@ -232,7 +256,7 @@ func TestReadmission_DropsOnlyApprovedLoss(t *testing.T) {
 	receipt := mustAck(t, agent, workload.OpenStep("d", "paid")).Receipt
 	d.MustBizra("bundle", receipt.Digest, "--wait", "attested", "--out", paid, "--node", d.Voters[0].Ready.HTTP)
 
-	awaitVotes(t, &receipt, a, b, c) // a region that has not voted for the entry would lose nothing
+	forceVotes(t, agent, &receipt, a, b, c) // a region that has not voted for the entry would lose nothing
 	approveDigest(t, d, digest, operatorOf(d))
 
 	for _, r := range []*Region{a, b, c} {
