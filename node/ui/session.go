@@ -457,11 +457,7 @@ func (p *sessionPage) summarize() {
 
 	add(p.Failed, "wait", "step failed", "steps failed", "")
 	add(p.Total.Rollbacks, "wait", "rollback occurred", "rollbacks occurred", "&action=session.rollback")
-
-	// The link also lists attempts from before the session opened, such as a first call that was held.
-	const denied = " denied or held after the session opened"
-	add(p.Denied, "stop", "step was"+denied, "steps were"+denied, "&outcome=denied")
-
+	add(p.Denied, "stop", "step was denied or held", "steps were denied or held", "&outcome=denied")
 	p.Say.punctuate(0)
 	p.Whole = axisTicks(float64(p.Total.Time - p.Curve[0].Time))
 	p.Tokens = theme.Chart{
