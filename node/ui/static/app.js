@@ -32,7 +32,7 @@ function show(next, live) {
     const fold = $('details[id] > summary:focus', part)?.parentElement.id
     const link = $('a:focus', part)
     part.replaceWith(is)
-    if (live && link) $$('a', is).find(a => isSameLink(a, link))?.focus({ preventScroll: true })
+    if (link) $$('a', is).find(a => isSameLink(a, link))?.focus({ preventScroll: true })
     if (fold) $(`#${CSS.escape(fold)} > summary`)?.focus({ preventScroll: true })
     if (live && scrolled) is.firstElementChild.scrollTop = scrolled
   }

@@ -291,6 +291,11 @@ const tasks = {
     await page.waitForSelector('#say a[data-old]', { hidden: true })
     check(await page.$('#say a:focus'), 'an update has taken the focus from a link')
 
+    // The skip link changes the address, so the page fetches itself again. The user may have reached a link by then.
+    await page.$eval('#say a', link => { document.querySelector('.skip').click(); link.dataset.old = ''; link.focus() })
+    await page.waitForSelector('#say a[data-old]', { hidden: true })
+    check(await page.$('#say a:focus'), 'the fetch after the skip link has taken the focus from a link')
+
     // Two cards link to the same rule, and the second one has the focus.
     const focusedCard = await page.$eval('#say', part => {
       const next = document.cloneNode(true)
