@@ -170,8 +170,9 @@ func (opts *SourceOptions) ResolveCall(
 
 	call, err := local.Resolve(ctx, name)
 	if err != nil {
-		// A region knows ids and digests too, including other machines'.
-		isHex := strings.Trim(name, "0123456789abcdef") == ""
+		// A region knows ids and digests too, including other machines'. An approval's id has the suffix "-INDEX".
+		digits, _, _ := strings.Cut(name, "-")
+		isHex := strings.Trim(digits, "0123456789abcdef") == ""
 		if isHex && opts.WantsRegion() {
 			return askUsualSource()
 		}
