@@ -469,7 +469,7 @@ func (h *Handler) errorContent(req *request, err error) *content {
 		page.Lead = "This page is temporarily unavailable."
 		page.Text = format.Capitalize(reasonOf(err))
 		if refusal.Status == 0 && req.state.err != nil {
-			page.Text = "No node is responding. " + h.cfg.Unreachable
+			page.Text = "The region's status is unknown. " + h.cfg.Unreachable + " " + page.Text
 		}
 	}
 

@@ -164,7 +164,7 @@ func TestPages_ShowLocalCallsIfRegionIsDown(t *testing.T) {
 	if text := s.get("/network", http.StatusOK); !strings.Contains(text, "The node is not responding") || !strings.Contains(text, "Run it.") || !strings.Contains(text, `class="count stop"`) {
 		t.Errorf("the page Network does not say that the region is away:\n%s", text)
 	}
-	expectWords(t, s.get("/sessions", http.StatusBadGateway), "No node is responding. Run it.")
+	expectWords(t, s.get("/sessions", http.StatusBadGateway), "status is unknown. Run it.", "connection refused")
 }
 
 // Many empty lines would push the rest of a command out of view.
