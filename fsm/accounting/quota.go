@@ -162,9 +162,9 @@ func ExplainQuota(s *outcome.AgentStatus, agent, reason string) string {
 			"access register`.", agent, s.Until)
 	}
 	if reason == reasonInvitationQuota {
-		return fmt.Sprintf("Agent %.80q shares a quota with all agents from the same invitation, and that quota is "+
-			"exhausted. Try again at %s, or ask an operator to raise the quotas under limits in the constitution.",
-			agent, s.Until)
+		return fmt.Sprintf("Agent %.80q shares a quota with all agents from the same invitation or login, and that "+
+			"quota is exhausted. Try again at %s, or ask an operator to raise the quotas under limits in the "+
+			"constitution.", agent, s.Until)
 	}
 	return fmt.Sprintf("Agent %.80q has exhausted its ledger quota. Try again at %s. Run `bizra agent show AGENT` to "+
 		"see its usage. An operator can raise the quotas under limits in the constitution.", agent, s.Until)

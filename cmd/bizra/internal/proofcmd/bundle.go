@@ -83,7 +83,8 @@ Only readers (--token) and the agent that signed the entry (--key) can export a 
 it with can read the arguments, and the paths of the agent's working, project and home directories, which
 the analysis depends on. Exported copies cannot be erased. Use --no-arguments to omit both; the bundle
 remains valid. Use --with-attachments to include all other attachments, such as descriptions and output.
-This requires the reader role, and a voter or backup as the source.`,
+This requires the reader role, and a voter or backup as the source. A bundle can also contain federation
+documents, which list the rules, the operators' keys and the voters' addresses.`,
 		Example: `  bizra bundle 7564d2… --key agent.key --out bundle.json
   bizra bundle --call 5c1e90ab77d4-36 --out call.json
   bizra bundle 5c1e07a2b9d4 --no-arguments --out refund.json
