@@ -507,8 +507,8 @@ func (pm *PeerManager) trustedAddresses(p peer.ID) []ma.Multiaddr {
 	return parseDialable(slices.Concat(pm.book.confirmedAddresses(p), joined, pm.access.documentAddresses(p)))
 }
 
-// reportedAddresses returns the addresses for a peer's status. Invitations are made from those, and an invited node
-// trusts them. So it omits the hints, even one that is in use, unless there is nothing else.
+// reportedAddresses returns a peer's trusted addresses, or its hints if it has none. Hints are the last resort even if
+// one is in use, because invitations copy these addresses, and an invited node trusts them.
 func (pm *PeerManager) reportedAddresses(p peer.ID) []string {
 	if trusted := pm.trustedAddresses(p); len(trusted) > 0 {
 		return addrStrings(trusted)
@@ -516,7 +516,8 @@ func (pm *PeerManager) reportedAddresses(p peer.ID) []string {
 	return addrStrings(pm.knownAddresses(p))
 }
 
-// ProbeAddresses returns the addresses at which to [Probe] a peer: those of its status, and any hint that is in use.
+// ProbeAddresses returns the addresses at which to [Probe] a peer. They are those that [PeerManager.Peer] reports,
+// preceded by the ones at which this node has dialed its current connections.
 func (pm *PeerManager) ProbeAddresses(p peer.ID) []string {
 	return pm.network.sortObservedFirst(p, pm.reportedAddresses(p))
 }

@@ -147,7 +147,7 @@ func TestRestart_AllowsReadmission(t *testing.T) {
 
 	// A region that lacks entries which the others voted for would stay pending after the restart.
 	before := mustAck(t, agent, workload.OpenStep("c", "before")).Receipt
-	awaitVotes(t, &before, a, b, d)
+	awaitMirrored(t, &before, a, b, d)
 	check.Must(agent.Client.Await(t.Context(), before.Digest, outcome.FinalityAttested))
 
 	backup := backUp(c)

@@ -36,11 +36,9 @@ A federation of 4 regions is up…`)
 	readme = regexp.MustCompile(`(?m)^\$ bizra approve \S+$`).ReplaceAllLiteralString(readme,
 		`$ bizra approve $(bizra approve | grep -o '^[0-9a-f]*-[0-9]*')`)
 
-	readme = strings.ReplaceAll(readme, "9000    entry 15\n…\n", `9000    entry 15
+	readme = regexp.MustCompile(`9000    entry \d+\n…\n`).ReplaceAllString(readme, `${0}…daily-limit…
 …
-…daily-limit…
-…
-$ echo $?
+$$ echo $$?
 3
 `)
 	return withoutDeadlines(varying.ReplaceAllString(readme, anyText))

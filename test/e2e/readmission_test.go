@@ -159,19 +159,19 @@ func bootstrapFourRegions(t *testing.T) (a, b, c, d *Region) {
 	return f[0], f[1], f[2], f[3]
 }
 
-// awaitVotes waits until each region has voted for the entry of a receipt, or has it under a certificate. A certificate
-// needs only a quorum of them.
-func awaitVotes(t *testing.T, receipt *outcome.Receipt, regions ...*Region) {
+// awaitMirrored waits until each region has the entry of a receipt in its mirror, under a vote of its own or a
+// certificate. A certificate alone shows that only for a quorum of them.
+func awaitMirrored(t *testing.T, receipt *outcome.Receipt, regions ...*Region) {
 	t.Helper()
 	for _, r := range regions {
-		awaitRegions(t, r, "has voted for the entry", func(other wire.RegionStatus) bool {
+		awaitRegions(t, r, "has mirrored the entry", func(other wire.RegionStatus) bool {
 			return other.Region != receipt.Region || min(other.Size, max(other.Voted, other.Attested)) > *receipt.Index
 		})
 	}
 }
 
-// forceVotes waits until each region has voted for the entry of a receipt. A region casts no vote for a checkpoint that
-// already has a certificate, so the agent adds entries until every region has been in time for one.
+// forceVotes makes each region vote for a checkpoint that covers the entry of a receipt. A region skips a checkpoint
+// that already has a certificate, so the agent keeps adding entries, which cause new checkpoints.
 func forceVotes(t *testing.T, agent *workload.Agent, receipt *outcome.Receipt, regions ...*Region) {
 	t.Helper()
 	hasVote := func(origin wire.RegionStatus) bool {
