@@ -29,6 +29,7 @@ type Approvals interface {
 var (
 	errChanged    = errors.New("this call changed after the page loaded, so no decision was recorded: review it again")
 	errNotWaiting = errors.New("this call is no longer pending")
+	errApproved   = errors.New("this call has already been approved")
 )
 
 // asksMax limits the cards of a page. It leaves room for the calls of this machine, and for those of other keys.
@@ -160,7 +161,11 @@ func (h *Handler) approvalsContent(q *request, begun *draftDecision) (*content, 
 		page.Fault = "The region is not responding, so only calls from this machine are shown. " + h.cfg.Unreachable
 	}
 
+	// The Back button or an old link can lead to a call that needs no decision anymore.
 	chosen, err := h.chosenCall(q, begun)
+	if err == nil && chosen.Approved() {
+		err = errApproved
+	}
 	if err != nil {
 		if begun.id != "" && page.Fault == "" {
 			page.Fault = asSentence(err)
