@@ -70,6 +70,7 @@ async function go(address, how) {
     const body = posted()
     const response = await fetch(address, { signal: going.signal, method: body ? 'POST' : 'GET', body })
     const next = parse(await response.text())
+    if (response.status === 400 && document.activeElement === search?.text) return showInvalid($('.say p', next).textContent)
     if ($('#log', next)?.dataset.path !== path) return location.assign(address)
     if (how) history[how](null, '', response.url)
     show(next)
@@ -114,8 +115,15 @@ async function copied(button) {
 
 /* ---- search while typing ---- */
 const search = path && $('.search')
+// A half-typed filter is invalid, and the error page would take the search box away.
+function showInvalid(reason) {
+  search.text.setCustomValidity(reason)
+  search.text.reportValidity()
+}
+
 let typing
 search?.addEventListener('input', () => {
+  search.text.setCustomValidity('')
   clearTimeout(typing)
   typing = setTimeout(() => go(search.method === 'post' ? path : path + '?' + new URLSearchParams([...new FormData(search)].filter(([, v]) => v)), 'replaceState'), 250)
 })

@@ -165,6 +165,14 @@ const tasks = {
     await until(page, '.none', 'Nothing matches')
     await page.goto(new URL('/calls', page.url()).href)
 
+    // The user pauses in the middle of a filter.
+    await page.keyboard.press('/')
+    await page.keyboard.type('verdict:de')
+    await page.waitForSelector('.search input:invalid:focus')
+    await page.keyboard.type('nied')
+    await page.waitForFunction(() => location.search.includes('denied') && !document.querySelector('.is-allowed'))
+    await page.goto(new URL('/calls', page.url()).href)
+
     // With the keyboard only.
     await page.focus('.log tbody tr .cmd a')
     await page.keyboard.press('ArrowDown')
