@@ -182,6 +182,15 @@ func (c *Call) IsStopped() bool {
 	return c.Verdict == outcome.Denied || c.Verdict == outcome.Held || IsNotRun(c.Result)
 }
 
+// SetApprover records who has decided the call's request. The ledger names no person for an operator's key, so an empty
+// person does not replace the one that is known for the same approver.
+func (c *Call) SetApprover(approver, person string) {
+	if person != "" || approver != c.Approver {
+		c.ApprovedBy = person
+	}
+	c.Approver = approver
+}
+
 // EqualCalls describes the approved calls that an agent and its instances have run under one ID. Calls with the same ID
 // have the same tool, arguments, and conversation. Only the latest 100 are counted.
 type EqualCalls struct {

@@ -109,8 +109,7 @@ func (r *Row) Complete(followup *Followup, now time.Time) {
 	case followup.State != "":
 		r.RequestState = followup.State
 		r.Decided = followup.Entry
-		r.Approver = followup.Approver
-		r.ApprovedBy = followup.ApprovedBy
+		r.SetApprover(followup.Approver, followup.ApprovedBy)
 		r.Reason = followup.Reason
 		r.ReasonSum = followup.ReasonSum
 	default:

@@ -40,6 +40,17 @@ func TestComplete_ExpiresPendingRequestAtDeadline(t *testing.T) {
 	check.Equal(t, row.RequestState, outcome.RequestExpired)
 }
 
+// A workstation's log names the person who used the operator's key, but the ledger does not.
+func TestComplete_KeepsPersonOnlyForSameApprover(t *testing.T) {
+	row := Row{Call: wire.Call{Approver: "operator-1", ApprovedBy: "ada@workstation"}}
+
+	row.Complete(&Followup{State: outcome.RequestApproved, Approver: "operator-1"}, time.Time{})
+	check.Equal(t, row.ApprovedBy, "ada@workstation")
+
+	row.Complete(&Followup{State: outcome.RequestRejected, Approver: "operator-2"}, time.Time{})
+	check.Equal(t, row.ApprovedBy, "")
+}
+
 func TestComplete_LaterStepCannotChangeOwnResult(t *testing.T) {
 	resultAfterDone := func(ownResult string) string {
 		row := Row{Call: wire.Call{Result: ownResult}}

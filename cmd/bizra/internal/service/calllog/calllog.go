@@ -156,8 +156,7 @@ func addRequestOutcome(call *wire.Call, line *store.LogLine) {
 		return
 	}
 
-	call.Approver = line.Approver
-	call.ApprovedBy = line.ApprovedBy
+	call.SetApprover(line.Approver, line.ApprovedBy)
 	switch {
 	case line.Approval != "":
 		call.RequestState = outcome.RequestApproved
