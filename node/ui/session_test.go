@@ -151,7 +151,7 @@ func TestSessionPage(t *testing.T) {
 	}
 	expectSubstrings(t, s.get("/sessions/--node", http.StatusOK), " -- --node</code>") // no id becomes an option of the command
 	text := s.get("/sessions/~..", http.StatusOK)
-	expectSubstrings(t, text, "ended after", "1 step failed", "1 rollback occurred", "1 step was denied", "22 steps, and has used 4 of the 1,134 calls in its macro budget", "1 of 4 tool calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
+	expectSubstrings(t, text, "ended after", "1 step failed", "1 rollback occurred", "1 step was denied", "22 steps, and has used 4 of the 1,134 calls in its macro budget", "1 of 4 tool calls as failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
 		"Merge of 2 tips", "Rollback to entry", "It rounds twice.", "failed</text>", "The call would delete", ">3 of 1,134", " claimed, done<")
 	if got, want := lanesOf(text), "0011000100"; got != want {
 		t.Errorf("the rows are in the lanes %s, want %s", got, want)

@@ -35,6 +35,7 @@ func fileKind(text []byte) string {
 			{"thresholds", "rules", Constitution},
 			{"payload", "metadata", Proof},
 			{"action", "data", Proof},
+			{"code", "envelope_id", "receipt"},
 			{"hook_event_name", "session_id", Events},
 		} {
 			if fields[k.one] != nil && fields[k.other] != nil {

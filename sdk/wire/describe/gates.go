@@ -347,5 +347,5 @@ func WastedCalls(t *wire.Trace) string {
 	}
 
 	calls := format.Count(t.Total.Calls, "tool call", "tool calls")
-	return fmt.Sprintf("%d of %s failed or were repeated or reverted, according to the agent.", t.Total.Wasted, calls)
+	return fmt.Sprintf("The agent reported %d of %s as failed, repeated or reverted.", t.Total.Wasted, calls)
 }

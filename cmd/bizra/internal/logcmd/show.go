@@ -282,7 +282,8 @@ func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 		return
 	}
 	if s.Entry == nil {
-		line("ledger", "not in the ledger: run `bizra status --verbose` to see what is pending")
+		line("ledger", "not in the ledger: either its result has not been reported, or its record is unsent "+
+			"(see `bizra status --verbose`)")
 		return
 	}
 
