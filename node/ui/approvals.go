@@ -158,12 +158,14 @@ func (h *Handler) approvalsContent(q *request, begun *draftDecision) (*content, 
 	shown := &content{page: "approvals", title: "Approvals", data: page}
 	page.setHeadline(q.pendingCount())
 	if err != nil && page.Fault == "" {
-		page.Fault = "The region is not responding, so only calls from this machine are shown. " + h.cfg.Unreachable
+		page.Fault = "The region's calls are unavailable, so only those from this machine are shown. " +
+			h.cfg.Unreachable + " " + asSentence(err)
 	}
 
-	// The Back button or an old link can lead to a call that needs no decision anymore.
+	// The Back button or an old link can lead to a call that is already approved. It can still be denied.
 	chosen, err := h.chosenCall(q, begun)
-	if err == nil && chosen.Approved() {
+	isDenying := begun.step == operate.DenyCall || begun.step == operate.ReportCall
+	if err == nil && chosen.Approved() && !isDenying {
 		err = errApproved
 	}
 	if err != nil {

@@ -293,6 +293,9 @@ func TestApprovalsPage_ApprovesAndDenies(t *testing.T) {
 	if text := s.get("/approvals/k7f2?step=once", http.StatusOK); !strings.Contains(text, "already been approved") || strings.Contains(text, "Sign and approve") {
 		t.Errorf("the form of an approved call is shown again:\n%s", text)
 	}
+	if text := s.get("/approvals/k7f2?step=deny", http.StatusOK); !strings.Contains(text, "Sign and deny") {
+		t.Errorf("an approved call cannot be denied:\n%s", text)
+	}
 	if _, res := s.decide("m3xk", "deny", correctPassphrase, nil); res.StatusCode != http.StatusSeeOther {
 		t.Errorf("a denial returns %s", res.Status)
 	}
