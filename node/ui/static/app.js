@@ -123,6 +123,7 @@ function showInvalid(reason) {
 
 let typing
 search?.addEventListener('input', () => {
+  going?.abort()                                        // its response would be about the old text
   search.text.setCustomValidity('')
   clearTimeout(typing)
   typing = setTimeout(() => go(search.method === 'post' ? path : path + '?' + new URLSearchParams([...new FormData(search)].filter(([, v]) => v)), 'replaceState'), 250)
