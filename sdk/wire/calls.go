@@ -185,7 +185,8 @@ func (c *Call) IsStopped() bool {
 // SetApprover records who has decided the call's request. The ledger names no person for an operator's key, so an empty
 // person does not replace the one that is known for the same approver.
 func (c *Call) SetApprover(approver, person string) {
-	if person != "" || approver != c.Approver {
+	isSameApprover := approver != "" && approver == c.Approver
+	if person != "" || !isSameApprover {
 		c.ApprovedBy = person
 	}
 	c.Approver = approver

@@ -282,7 +282,7 @@ func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 		return
 	}
 	if s.Entry == nil {
-		line("ledger", "not in the ledger: either its result has not been reported, or its record is unsent "+
+		line("ledger", "not in the ledger: it may still be running, or its record may be unsent "+
 			"(see `bizra status --verbose`)")
 		return
 	}

@@ -540,8 +540,8 @@ func (opts *bundleOptions) proofOfCall(ctx context.Context, cmd *cobra.Command, 
 		// A number counts from the latest call, so it could name another call in the next round.
 		name = c.ID
 		if periodic.Sleep(ctx, 100*time.Millisecond) != nil {
-			return "", fmt.Errorf("call %s is not in the ledger yet: either its result has not been reported, or its "+
-				"record is unsent (see `bizra status --verbose`)", name)
+			return "", fmt.Errorf("call %s is not in the ledger: it may still be running, or its record may be "+
+				"unsent (see `bizra status --verbose`)", name)
 		}
 		if c, err = from.Resolve(ctx, name); err != nil {
 			return "", err
