@@ -507,8 +507,8 @@ func (pm *PeerManager) trustedAddresses(p peer.ID) []ma.Multiaddr {
 	return parseDialable(slices.Concat(pm.book.confirmedAddresses(p), joined, pm.access.documentAddresses(p)))
 }
 
-// reportedAddresses returns a peer's trusted addresses, or its hints if it has none. Hints are the last resort even if
-// one is in use, because invitations copy these addresses, and an invited node trusts them.
+// reportedAddresses returns a peer's trusted addresses, or its hints if it has none. Invitations copy the result, and
+// an invited node trusts it. So even a hint that is in use is only a last resort.
 func (pm *PeerManager) reportedAddresses(p peer.ID) []string {
 	if trusted := pm.trustedAddresses(p); len(trusted) > 0 {
 		return addrStrings(trusted)

@@ -159,8 +159,8 @@ func bootstrapFourRegions(t *testing.T) (a, b, c, d *Region) {
 	return f[0], f[1], f[2], f[3]
 }
 
-// awaitMirrored waits until each region has the entry of a receipt in its mirror, under a vote of its own or a
-// certificate. A certificate alone shows that only for a quorum of them.
+// awaitMirrored waits until each region has mirrored the entry of a receipt, and has voted for it or seen its
+// certificate. Waiting for the certificate is not enough, because only a quorum of the regions must sign it.
 func awaitMirrored(t *testing.T, receipt *outcome.Receipt, regions ...*Region) {
 	t.Helper()
 	for _, r := range regions {

@@ -115,6 +115,7 @@ async function copied(button) {
 
 /* ---- search while typing ---- */
 const search = path && $('.search')
+
 // A half-typed filter is invalid, and the error page would take the search box away.
 function showInvalid(reason) {
   search.text.setCustomValidity(reason)
