@@ -147,23 +147,23 @@ func asSentence(err error) string {
 
 // approvalsContent shows the waiting calls. During a decision it shows only that call, so that the form cannot be taken
 // for that of its neighbor.
-func (h *Handler) approvalsContent(q *request, begun *draftDecision) (*content, error) {
-	list, err := q.waiting()
+func (h *Handler) approvalsContent(req *request, begun *draftDecision) (*content, error) {
+	list, err := req.waiting()
 	if err != nil && len(list.Calls) == 0 {
 		return nil, err
 	}
 
 	page := &approvalsPage{Fault: begun.fault, Decides: h.cfg.Approvals != nil, NoPassphrase: h.cfg.NoPassphrase}
-	page.Flags = q.logFlags
+	page.Flags = req.logFlags
 	shown := &content{page: "approvals", title: "Approvals", data: page}
-	page.setHeadline(q.pendingCount())
+	page.setHeadline(req.pendingCount())
 	if err != nil && page.Fault == "" {
 		page.Fault = "The region's calls are unavailable, so only those from this machine are shown. " +
 			h.cfg.Unreachable + " " + asSentence(err)
 	}
 
 	// The Back button or an old link can lead to a call that is already approved. It can still be denied.
-	chosen, err := h.chosenCall(q, begun)
+	chosen, err := h.chosenCall(req, begun)
 	isDenying := begun.step == operate.DenyCall || begun.step == operate.ReportCall
 	if err == nil && chosen.Approved() && !isDenying {
 		err = errApproved
@@ -173,12 +173,12 @@ func (h *Handler) approvalsContent(q *request, begun *draftDecision) (*content, 
 			page.Fault = asSentence(err)
 		}
 		page.More = list.More
-		page.addCalls(q, list.Calls)
+		page.addCalls(req, list.Calls)
 		shown.isEmpty = len(list.Calls) == 0 && begun.id == ""
 		return shown, nil
 	}
 
-	card := newApprovalCard(q, chosen)
+	card := newApprovalCard(req, chosen)
 	if page.Decides && chosen.Allows(begun.step) {
 		card.Step = begun.step
 		card.Typed = begun.reason
