@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/settings"
@@ -16,6 +17,8 @@ import (
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -189,9 +192,9 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 // agent_id that signed, or "" for a withdrawal. It deletes the local copy of a rejected request.
 func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
 	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call, Approver: approver}
+	line.ApprovedBy = m.localPerson(approver)
 	if approved {
 		line.Approval = req.Call
-		line.ApprovedBy = m.settings.Config.Person
 	} else {
 		line.Decision = effect.Deny
 		_ = m.DeleteCopy(req) // it expires in any case
@@ -200,4 +203,14 @@ func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
 	if line.ID != "" {
 		m.store.Log(line)
 	}
+}
+
+// localPerson returns the name of this machine's user if approver is the agent_id of their approver key. Otherwise it
+// returns "", because operators on other machines can approve this machine's calls too.
+func (m *Manager) localPerson(approver string) string {
+	key, found, _ := homedir.Dir(m.settings.Dir).Approver() // without the key, the log has only the agent_id
+	if found && (approver == outcome.OperatorID(key) || approver == grant.ApproverID(key)) {
+		return m.settings.Config.Person
+	}
+	return ""
 }

@@ -3,12 +3,19 @@ package approval_test
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/governtest"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -114,4 +121,45 @@ func TestDeleteExpiredCopies_KeepsCurrentOnes(t *testing.T) {
 	m.DeleteExpiredCopies()
 	check.Equal(t, homefile.IsMissing(m.PendingPath(current.ID)), false)
 	check.Equal(t, homefile.IsMissing(m.PendingPath(expired.ID)), true)
+}
+
+func TestLogDecision_NamesUserOnlyForOwnKey(t *testing.T) {
+	own := fsmtest.Key("ada")
+	other := fsmtest.Key("bob")
+
+	// The key is saved only once, because its encryption is slow by design.
+	keyDir := t.TempDir()
+	keyPath := filepath.Join(keyDir, settings.FileApprover)
+	check.NoError(t, keyfile.SaveProtected(own, keyPath, []byte("correct horse battery")))
+
+	tests := []struct {
+		name     string
+		approver string
+		approved bool
+		isNamed  bool
+	}{
+		{"approval as an operator", outcome.OperatorID(own.Public()), true, true},
+		{"rejection as an operator", outcome.OperatorID(own.Public()), false, true},
+		{"approval as a team member", grant.ApproverID(own.Public()), true, true},
+		{"approval with another key", outcome.OperatorID(other.Public()), true, false},
+		{"rejection with another key", outcome.OperatorID(other.Public()), false, false},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			home := governtest.NewHome(t)
+			request := governtest.MustHold(t, home, governtest.BashBefore("s1", "t1", governtest.AskedCommand))
+			check.NoError(t, os.CopyFS(home.Dir, os.DirFS(keyDir)))
+
+			home.Approvals().LogDecision(request, tt.approver, tt.approved)
+
+			want := ""
+			if tt.isNamed {
+				want = home.Config.Person
+			}
+			line := governtest.LogLines(t, home)[0]
+			check.Equal(t, line.Approver, tt.approver)
+			check.Equal(t, line.ApprovedBy, want)
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package approval
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -89,8 +90,8 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	q.att.Line.Proofs = []store.Proof{proof}
 	q.att.Line.Approval = approvalID
 	q.att.Line.Approver = proof.Ruling.Approver
-	if approvalID != "" && !q.request.Disclosed {
-		q.att.Line.ApprovedBy = q.gate.home.Config.Person
+	if approvalID != "" {
+		q.att.Line.ApprovedBy = cmp.Or(proof.Ruling.ApprovedBy, q.gate.requests.localPerson(proof.Ruling.Approver))
 	}
 	return proof
 }

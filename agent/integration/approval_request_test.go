@@ -215,6 +215,22 @@ func TestRequest_SurvivesRenamingOfMachine(t *testing.T) {
 	}
 }
 
+func TestRequest_IsNotLoggedAsApprovedByUserIfAnotherOperatorSigned(t *testing.T) {
+	check.E2E(t)
+
+	node := startRegion(t)
+	home := governtest.NewHome(t, node.URL)
+	request := governtest.MustHold(t, home, governtest.BashBefore("s1", "t1", governtest.AskedCommand))
+
+	approve(t, node, home, request, true)
+	governtest.RunHook(t, home, governtest.BashBefore("s1", "t2", governtest.AskedCommand))
+
+	lines := governtest.LogLines(t, home)
+	retry := lines[len(lines)-1]
+	check.Equal(t, retry.Approver, outcome.OperatorID(node.Operator.Public()))
+	check.Equal(t, retry.ApprovedBy, "")
+}
+
 func TestRequest_EndsWhenBreakerCloses(t *testing.T) {
 	check.E2E(t)
 
