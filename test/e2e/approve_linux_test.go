@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -123,6 +124,31 @@ func TestApprove_StandingApproval(t *testing.T) {
 	}
 	if screen, code := u.runInTerminal([][2]string{{"Passphrase for", passphrase}}, "approve", "--always", "check-skipped"); code != 0 || !u.isAllowed("git push --no-verify") {
 		t.Errorf("by the rule's name: exit %d, want 0 and that the rule no longer asks; the screen:\n%s", code, screen)
+	}
+}
+
+func TestLogShow_ChecksApproverAgainstLedger(t *testing.T) {
+	t.Parallel()
+	u := upWithApprover(t)
+	u.runWithPassphrase("approve", u.attemptHeldCall("npm publish"))
+	check.Equal(t, u.isAllowed("npm publish"), true)
+
+	check.Eventually(t, Patience, "the log matches the ledger", func() bool {
+		return strings.Contains(u.mustRun("log", "show", "1"), "checked: matches")
+	})
+	var call wire.Call
+	check.NoError(t, json.Unmarshal([]byte(u.mustRun("log", "--json", "-n", "1")), &call))
+	if call.ApprovedBy == "" {
+		t.Errorf("the log does not name the person who used the key %s", call.Approver)
+	}
+
+	// An agent appends a line that names another approver.
+	records := store.New(filepath.Join(u.home, ".bizra"))
+	records.Log(&store.LogLine{ID: call.ID, Approver: "operator-0000000000000000"})
+	records.Close()
+
+	if shown := u.mustRun("log", "show", "1"); !strings.Contains(shown, "has a different approver") {
+		t.Errorf("the changed approver is not reported:\n%s", shown)
 	}
 }
 

@@ -143,6 +143,9 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 	d.Log = "checked: matches the signed proof in the ledger"
 	proof := record.ReadLogFacts(entry.Envelope.Payload.Data)
 	proof.Verdict = entry.Outcome.Verdict
+	if entry.Outcome.Ruling != nil {
+		proof.Ruling = *entry.Outcome.Ruling
+	}
 	if what := record.New(d.home).Compare(d.Record, proof); what != "" {
 		d.Log = "CHANGED: the signed proof in the ledger has a different " + what
 	}
