@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -29,7 +30,6 @@ type Approvals interface {
 var (
 	errChanged    = errors.New("this call changed after the page loaded, so no decision was recorded: review it again")
 	errNotWaiting = errors.New("this call is no longer pending")
-	errApproved   = errors.New("this call has already been approved")
 )
 
 // asksMax limits the cards of a page. It leaves room for the calls of this machine, and for those of other keys.
@@ -158,15 +158,14 @@ func (h *Handler) approvalsContent(req *request, begun *draftDecision) (*content
 	shown := &content{page: "approvals", title: "Approvals", data: page}
 	page.setHeadline(req.pendingCount())
 	if err != nil && page.Fault == "" {
-		page.Fault = "The region's calls are unavailable, so only those from this machine are shown. " +
-			h.cfg.Unreachable + " " + asSentence(err)
+		page.Fault = "Some calls may be missing. " + h.cfg.Unreachable + " " + asSentence(err)
 	}
 
 	// The Back button or an old link can lead to a call that is already approved. It can still be denied.
 	chosen, err := h.chosenCall(req, begun)
 	isDenying := begun.step == operate.DenyCall || begun.step == operate.ReportCall
-	if err == nil && chosen.Approved() && !isDenying {
-		err = errApproved
+	if err == nil && chosen.Approved() && (!isDenying || !chosen.Allows(begun.step)) {
+		err = fmt.Errorf("call %s has already been approved", chosen.ID)
 	}
 	if err != nil {
 		if begun.id != "" && page.Fault == "" {
@@ -176,6 +175,11 @@ func (h *Handler) approvalsContent(req *request, begun *draftDecision) (*content
 		page.addCalls(req, list.Calls)
 		shown.isEmpty = len(list.Calls) == 0 && begun.id == ""
 		return shown, nil
+	}
+
+	if chosen.Approved() {
+		page.Lead = "This call is approved."
+		page.Text = "You can deny it to stop the agent from using the approval."
 	}
 
 	card := newApprovalCard(req, chosen)

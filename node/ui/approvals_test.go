@@ -290,8 +290,14 @@ func TestApprovalsPage_ApprovesAndDenies(t *testing.T) {
 	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Approved once") || !strings.Contains(text, "1 call is pending") {
 		t.Errorf("the approval is not shown:\n%s", text)
 	}
-	if text := s.get("/approvals/k7f2?step=once", http.StatusOK); !strings.Contains(text, "already been approved") || strings.Contains(text, "Sign and approve") {
+	if text := s.get("/approvals/k7f2?step=once", http.StatusOK); strings.Contains(text, "Sign and approve") {
 		t.Errorf("the form of an approved call is shown again:\n%s", text)
+	}
+	if text := s.get("/approvals/k7f2?step=report", http.StatusOK); !strings.Contains(text, "Call k7f2 has already been approved") {
+		t.Errorf("an approved call without an excerpt is offered for a report:\n%s", text)
+	}
+	if text := s.get("/approvals/k7f2?step=deny", http.StatusOK); !strings.Contains(text, "This call is approved.") {
+		t.Errorf("the headline is not about the approved call:\n%s", text)
 	}
 	if text := s.get("/approvals/k7f2?step=deny", http.StatusOK); !strings.Contains(text, "Sign and deny") {
 		t.Errorf("an approved call cannot be denied:\n%s", text)
