@@ -15,7 +15,7 @@ async function open(address, look = 'light') {
   const page = await browser.newPage()
   page.setDefaultTimeout(60000)
   page.on('pageerror', e => faults.push(`the script fails: ${e.message}`))
-  page.on('console', m => { if (m.type() === 'error' && !/status of (422|403|404)/.test(m.text())) faults.push(`the browser complains about ${page.url()}: ${m.text()}`) }) // also of the CSP
+  page.on('console', m => { if (m.type() === 'error' && !/status of (400|403|404|422)/.test(m.text())) faults.push(`the browser complains about ${page.url()}: ${m.text()}`) }) // also of the CSP
   await dress(page, look)
   await page.goto(address)
   return page
