@@ -48,7 +48,6 @@ func TestCompare_DetectsChangedVerdict(t *testing.T) {
 	}
 }
 
-// An agent could make a call that ran look like one that the region denied.
 func TestCompare_DetectsChangedApprover(t *testing.T) {
 	home := newHome(t)
 	record := &store.LogLine{ID: store.NewID(), Approver: "key-1", ApprovedBy: "ada"}
@@ -70,6 +69,7 @@ func TestCompare_DetectsChangedApprover(t *testing.T) {
 	}
 }
 
+// An agent could make a call that ran look like one that the region denied.
 func TestCompare_DetectsDenialAddedToLog(t *testing.T) {
 	home := newHome(t)
 	record := &store.LogLine{ID: store.NewID(), Decision: effect.Deny, Overruled: &store.Ruling{}}
