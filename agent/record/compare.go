@@ -60,9 +60,7 @@ type LogFacts struct {
 	Click    bool   // the user approved the call in the agent CLI
 	response string // see [ResponseDigest]
 
-	// These are from the proof's entry, so [ReadLogFacts] leaves them empty.
-	Verdict outcome.Verdict
-	Ruling  outcome.RuleDecision
+	Verdict outcome.Verdict // of the proof's entry; [ReadLogFacts] does not know it
 
 	lacksSignedApproval bool // it records a call that neither used a signed approval nor waited for one
 }
@@ -108,9 +106,7 @@ func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
 		return "approval"
 	case record.Approval != "" && record.Approval != outcome.ApprovalClick && proof.lacksSignedApproval:
 		return "approval"
-	case contradicts(record.Approver, proof.Ruling.Approver), contradicts(record.ApprovedBy, proof.Ruling.ApprovedBy):
-		return "approver"
-	case contradicts(record.Result, proof.Result):
+	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
 		return "result"
 	case proof.Verdict != "" && contradictsVerdict(record, proof.Verdict):
 		return "verdict"
@@ -118,11 +114,6 @@ func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
 		return "response"
 	}
 	return ""
-}
-
-// contradicts reports whether the log and the ledger both have a value, and the values differ.
-func contradicts(logged, proven string) bool {
-	return logged != "" && proven != "" && logged != proven
 }
 
 // contradictsVerdict reports whether a record has verdicts of the region, but not the given one.

@@ -48,27 +48,6 @@ func TestCompare_DetectsChangedVerdict(t *testing.T) {
 	}
 }
 
-func TestCompare_DetectsChangedApprover(t *testing.T) {
-	home := newHome(t)
-	record := &store.LogLine{ID: store.NewID(), Approver: "key-1", ApprovedBy: "ada"}
-	tests := map[string]struct {
-		ruling outcome.RuleDecision
-		want   string
-	}{
-		"the same":          {outcome.RuleDecision{Approver: "key-1", ApprovedBy: "ada"}, ""},
-		"an operator's key": {outcome.RuleDecision{Approver: "key-1"}, ""},
-		"another key":       {outcome.RuleDecision{Approver: "key-2"}, "approver"},
-		"another person":    {outcome.RuleDecision{Approver: "key-1", ApprovedBy: "bob"}, "approver"},
-	}
-
-	for name, tt := range tests {
-		t.Run(name, func(t *testing.T) {
-			proof := LogFacts{ID: record.ID, Digest: logDigest(home.Settings, record), Ruling: tt.ruling}
-			check.Equal(t, New(home).Compare(record, proof), tt.want)
-		})
-	}
-}
-
 // An agent could make a call that ran look like one that the region denied.
 func TestCompare_DetectsDenialAddedToLog(t *testing.T) {
 	home := newHome(t)

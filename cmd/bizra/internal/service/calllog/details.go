@@ -1,6 +1,7 @@
 package calllog
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,12 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Prefixes of [Details.Log].
+const (
+	logMatches = "checked: matches the signed proof in the ledger"
+	logChanged = "CHANGED: the signed proof in the ledger has a different "
 )
 
 // Details is what is known about one call.
@@ -140,14 +147,37 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 		return
 	}
 
-	d.Log = "checked: matches the signed proof in the ledger"
 	proof := record.ReadLogFacts(entry.Envelope.Payload.Data)
 	proof.Verdict = entry.Outcome.Verdict
-	if entry.Outcome.Ruling != nil {
-		proof.Ruling = *entry.Outcome.Ruling
-	}
 	if what := record.New(d.home).Compare(d.Record, proof); what != "" {
-		d.Log = "CHANGED: the signed proof in the ledger has a different " + what
+		d.Log = logChanged + what
+		return
+	}
+
+	ruling := cmp.Or(entry.Outcome.Ruling, &outcome.RuleDecision{})
+	approver := ruling.Approver
+	if approver == "" && proof.Click {
+		approver = outcome.ApprovalClick
+	}
+	d.Log = compareApprover(d.Call, approver, ruling.ApprovedBy)
+}
+
+// compareApprover returns [Details.Log] for a call whose record matches its proof. approver and person are from the
+// ledger. It checks the call that is shown, because the record may take its approver from another line of the log.
+func compareApprover(shown *wire.Call, approver, person string) string {
+	approverDiffers := shown.Approver != "" && shown.Approver != approver
+	personDiffers := shown.ApprovedBy != "" && shown.ApprovedBy != person
+
+	switch {
+	case approverDiffers && approver != "", personDiffers && person != "":
+		return logChanged + "approver"
+	// A held call's entry precedes the decision, and the ledger names no person for an operator's key.
+	case approverDiffers:
+		return logMatches + ", which does not identify the approver"
+	case personDiffers:
+		return logMatches + ", which has the approver's key but not their name"
+	default:
+		return logMatches
 	}
 }
 

@@ -53,3 +53,30 @@ func TestBundle_WithForgedCertificateProvesNoCall(t *testing.T) {
 		}
 	}
 }
+
+func TestCompareApprover(t *testing.T) {
+	const changed = logChanged + "approver"
+	shown := &wire.Call{Approver: "key-1", ApprovedBy: "ada"}
+	tests := []struct {
+		name     string
+		approver string
+		person   string
+		want     string
+	}{
+		{"the same", "key-1", "ada", logMatches},
+		{"another key", "key-2", "", changed},
+		{"another person", "key-1", "bob", changed},
+		{"an operator's key", "key-1", "", logMatches + ", which has the approver's key but not their name"},
+		{"a held call", "", "", logMatches + ", which does not identify the approver"},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			check.Equal(t, compareApprover(shown, tt.approver, tt.person), tt.want)
+		})
+	}
+}
+
+func TestCompareApprover_AcceptsCallThatShowsNone(t *testing.T) {
+	check.Equal(t, compareApprover(&wire.Call{}, "key-1", "ada"), logMatches)
+}
