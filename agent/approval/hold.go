@@ -165,7 +165,7 @@ func (q *Inquiry) holdForApproval(remark string) (Response, error) {
 		// machine's log still shows the call as pending.
 		_, copyErr := requests.PendingCall(request.Call)
 		if copyErr == nil && q.regionRequest.State == outcome.RequestRejected {
-			requests.LogDecision(request, q.regionRequest.Approver, false)
+			requests.LogDecision(request, q.regionRequest.Approver, q.regionRequest.ApprovedBy, false)
 		}
 
 		_ = requests.DeleteCopy(request) // it expires in any case

@@ -1,6 +1,7 @@
 package approval
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -189,10 +190,11 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 }
 
 // LogDecision writes to this machine's log that a request was approved or rejected in the region. approver is the
-// agent_id that signed, or "" for a withdrawal. It deletes the local copy of a rejected request.
-func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
+// agent_id that signed, or "" for a withdrawal. person is the region's name for the approver, if that is known. It
+// deletes the local copy of a rejected request.
+func (m *Manager) LogDecision(req *Request, approver, person string, approved bool) {
 	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call, Approver: approver}
-	line.ApprovedBy = m.localPerson(approver)
+	line.ApprovedBy = cmp.Or(person, m.localPerson(approver))
 	if approved {
 		line.Approval = req.Call
 	} else {

@@ -151,7 +151,7 @@ func TestLogDecision_NamesUserOnlyForOwnKey(t *testing.T) {
 			request := governtest.MustHold(t, home, governtest.BashBefore("s1", "t1", governtest.AskedCommand))
 			check.NoError(t, os.CopyFS(home.Dir, os.DirFS(keyDir)))
 
-			home.Approvals().LogDecision(request, tt.approver, tt.approved)
+			home.Approvals().LogDecision(request, tt.approver, "", tt.approved)
 
 			want := ""
 			if tt.isNamed {
@@ -162,4 +162,13 @@ func TestLogDecision_NamesUserOnlyForOwnKey(t *testing.T) {
 			check.Equal(t, line.ApprovedBy, want)
 		})
 	}
+}
+
+func TestLogDecision_KeepsRegionsNameForApprover(t *testing.T) {
+	home := governtest.NewHome(t)
+	request := governtest.MustHold(t, home, governtest.BashBefore("s1", "t1", governtest.AskedCommand))
+
+	home.Approvals().LogDecision(request, grant.ApproverID(fsmtest.Key("fay").Public()), "fay", false)
+
+	check.Equal(t, governtest.LogLines(t, home)[0].ApprovedBy, "fay")
 }

@@ -70,7 +70,7 @@ func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 	state, err := m.State(ctx, req)
 	if state.State == outcome.RequestPending || state.State == outcome.RequestApproved {
 		err = m.endApproval(ctx, req.AgentID, req.Call)
-		m.LogDecision(req, "", false)
+		m.LogDecision(req, "", "", false)
 	}
 	if err != nil {
 		err = fmt.Errorf("call %s has not been withdrawn in the region yet: %w", req.ID, err)

@@ -117,7 +117,7 @@ func approve(t *testing.T, n *nodetest.Node, h *governtest.Home, w *approval.Req
 	if err := r.Err(); err != nil {
 		t.Fatal(err)
 	}
-	h.Approvals().LogDecision(w, client.Operator(n.Operator).AgentID, true)
+	h.Approvals().LogDecision(w, client.Operator(n.Operator).AgentID, "", true)
 }
 
 func nanoBudget(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano }

@@ -196,7 +196,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 
 // Decided implements [operate.Workstation].
 func (m machine) Decided(call *operate.PendingCall, signer string, approved bool) {
-	approval.NewManager(m.home).LogDecision(callIDsOf(call), signer, approved)
+	approval.NewManager(m.home).LogDecision(callIDsOf(call), signer, "", approved)
 }
 
 // Withdraw implements [operate.Workstation].
