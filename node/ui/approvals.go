@@ -179,7 +179,7 @@ func (h *Handler) approvalsContent(req *request, begun *draftDecision) (*content
 
 	if chosen.Approved() {
 		page.Lead = "This call is approved."
-		page.Text = "You can deny it to stop the agent from using the approval."
+		page.Text = "Denying it stops the agent from using the approval."
 	}
 
 	card := newApprovalCard(req, chosen)
