@@ -11,11 +11,14 @@ const check = (is, what) => { if (!is) faults.push(what) }
 const browser = await puppeteer.launch({ executablePath: task.chromium, args: ['--no-sandbox', '--hide-scrollbars', '--force-color-profile=srgb'] })
 const looks = { light: [1280, 800, 'light'], dark: [1280, 800, 'dark'], phone: [390, 780, 'light'] }
 
+// Only the half-typed filter may get the status 400.
+const isExpected = m => /status of (403|404|422)/.test(m.text()) || /status of 400/.test(m.text()) && m.location().url.includes('=verdict')
+
 async function open(address, look = 'light') {
   const page = await browser.newPage()
   page.setDefaultTimeout(60000)
   page.on('pageerror', e => faults.push(`the script fails: ${e.message}`))
-  page.on('console', m => { if (m.type() === 'error' && !/status of (400|403|404|422)/.test(m.text())) faults.push(`the browser complains about ${page.url()}: ${m.text()}`) }) // also of the CSP
+  page.on('console', m => { if (m.type() === 'error' && !isExpected(m)) faults.push(`the browser complains about ${page.url()}: ${m.text()}`) }) // also of the CSP
   await dress(page, look)
   await page.goto(address)
   return page
