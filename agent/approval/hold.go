@@ -142,7 +142,7 @@ func (q *Inquiry) spendApprovalOrHold(ctx context.Context) (Response, error) {
 		return Response{Verdict: effect.Allow}, nil
 	case q.regionErr != nil:
 		return q.holdForApproval(" " + approvalInDoubt)
-	case lacksApproval(&proof):
+	case outcome.LacksApproval(proof.Reason):
 		// Usually another instance has spent it first. This attempt would be a second run, so it needs a new approval.
 		why := withPeriod(proof.Message)
 		return q.holdForApproval(" This call was approved, but the region rejected the approval: " + why)

@@ -114,16 +114,6 @@ func (g *Gate) sessionPurpose(pending *record.Pending, request *Request) string 
 	return "ahead-" + g.home.KeyedDigest("purpose", string(homefile.Marshal(facts))+fmt.Sprint(data.Amounts))[:digits]
 }
 
-// lacksApproval reports whether the region has rejected a step that it would accept with a new approval.
-func lacksApproval(proof *store.Proof) bool {
-	switch proof.Reason {
-	case outcome.ReasonApprovalNeeded, outcome.ReasonApprovalUnknown, outcome.ReasonApprovalExpired,
-		outcome.ReasonApprovalSpent, outcome.ReasonApprovalDiffers:
-		return true
-	}
-	return false
-}
-
 // submitWithoutApproval lets the region decide a call that this machine's rules allow. If isDecided is false, the call
 // requires approval after all, and its ruling says so: it is over a limit or a repeat, or the region has a rule that
 // this machine lacks.
@@ -148,10 +138,10 @@ func (q *Inquiry) submitWithoutApproval(ctx context.Context) (_ Response, isDeci
 		return q.denyUnconfirmed(), true
 	case q.regionErr != nil:
 		return q.decideLimitsOffline()
-	case lacksApproval(&proof) && proof.Ruling.Rule == fate.RepeatRuleName:
+	case outcome.LacksApproval(proof.Reason) && proof.Ruling.Rule == fate.RepeatRuleName:
 		q.att.Overrule(effect.Ask, proof.Ruling.Rule, fmt.Sprintf("The earlier call is entry %d.", proof.Earlier))
 		return Response{}, false
-	case lacksApproval(&proof):
+	case outcome.LacksApproval(proof.Reason):
 		q.att.Overrule(effect.Ask, proof.Ruling.Rule, explainRejectedStep(&proof))
 		return Response{}, false
 	}

@@ -39,7 +39,7 @@ func (q *Inquiry) useStanding(ctx context.Context) bool {
 	proof := q.submitAhead(ctx, standing.ID, outcome.ApprovalStanding)
 
 	// An approval that merely does not cover this call is still active, so its file stays.
-	if lacksApproval(&proof) && proof.Reason != outcome.ReasonApprovalDiffers {
+	if outcome.LacksApproval(proof.Reason) && proof.Reason != outcome.ReasonApprovalDiffers {
 		q.gate.requests.ForgetStanding(standing.ID, q.att.Pending.Agent)
 	}
 	if !q.att.Pending.InLedger() {

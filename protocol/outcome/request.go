@@ -31,3 +31,12 @@ const (
 	ReasonApprovalSpent   = "approval-spent"
 	ReasonApprovalDiffers = "approval-differs" // it is for another call, or does not satisfy the rules
 )
+
+// LacksApproval reports whether a step that was denied for this reason would be accepted with a new approval.
+func LacksApproval(reason string) bool {
+	switch reason {
+	case ReasonApprovalNeeded, ReasonApprovalUnknown, ReasonApprovalExpired, ReasonApprovalSpent, ReasonApprovalDiffers:
+		return true
+	}
+	return false
+}

@@ -43,7 +43,7 @@ type Action struct {
 	Amounts map[string]int64 // arguments that count toward limits, in millionths; see [effect.AmountUnit]
 	Cleared []string         // [effect.Condition.ID] of each condition the agent found false; all others apply
 
-	request *attachment.Attachment // the text for approvers; set if the action requests approval
+	request *attachment.Attachment // the text for approvers; it is sent unless Approval is set
 	result  session.Result         // set by [Recorder.Add] for a call that has already run
 	took    time.Duration          // duration of that call
 }
@@ -57,6 +57,11 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	}
 	if a.Tier != "" {
 		data["tier"] = a.Tier
+	}
+
+	// An approved call references its approval instead of requesting one.
+	if a.Approval != "" {
+		a.request = nil
 	}
 	if a.request != nil {
 		digest, err := a.request.Digest()

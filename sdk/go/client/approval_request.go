@@ -50,12 +50,23 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 		return a, &wire.Request{Call: call}, nil
 	}
 
-	// An approved call references its approval instead of requesting one.
 	if err == nil && request.State == outcome.RequestApproved {
-		a.request = nil
 		a.Approval = call
 	}
 	return a, request, err
+}
+
+// RenewRequest returns the action as a new request for approval, if it is from [Client.WithApproval] and the receipt
+// says that its approval does not cover it. That happens if the policy has changed since the request. The old request
+// stays approved until the new one is submitted. [Recorder.Do] does this automatically. receipt may be nil.
+func (a Action) RenewRequest(receipt *outcome.Receipt) (_ Action, isRenewed bool) {
+	usedApproval := a.request != nil && a.Approval != ""
+	if !usedApproval || receipt == nil || !outcome.LacksApproval(receipt.Reason) {
+		return a, false
+	}
+
+	a.Approval = ""
+	return a, true
 }
 
 // requestText returns the attachment that approvers read, with the call's tool and arguments. Its digest is the call

@@ -105,6 +105,11 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 	}
 
 	err = r.authorize(ctx, call)
+	if request, isRenewed := act.RenewRequest(call.result.Receipt); isRenewed {
+		call = &step{action: request}
+		err = r.authorize(ctx, call)
+	}
+
 	receipt := call.result.Receipt
 	if receipt != nil && !receipt.Allowed() {
 		return receipt, cmp.Or(receipt.Err(), errNoVerdict)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/node/nodetest"
@@ -17,6 +18,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -162,4 +164,38 @@ func TestApproval_CoversWhatRegionAdds(t *testing.T) {
 			t.Errorf("%s: the approval was used twice", rule)
 		}
 	}
+}
+
+// An operator approves a call. A new rule then requires the signature of the agent's owner.
+func TestDo_RenewsRequestAfterPolicyChange(t *testing.T) {
+	check.E2E(t)
+
+	ctx := t.Context()
+	node := must(nodetest.Start(ctx, fsmtest.Rules))
+	defer node.Stop()
+	region := must(client.New(client.Config{URLs: []string{node.URL}}))
+	defer region.Close()
+
+	operator := client.Operator(node.Operator)
+	sender := client.Sender{Key: must(pci.GenerateKey())}
+	must(region.Submit(ctx, must(region.Complete(ctx, must(client.OpenPayload("s1")), sender)).Submission()))
+	recorder := must(region.OpenSession(ctx, "s1", sender))
+	attempt := func() (*outcome.Receipt, *wire.Request) {
+		call, request, err := region.WithApproval(ctx, bashAction("npm publish"), sender)
+		receipt, _ := recorder.Do(ctx, must(call, err), succeeds)
+		return receipt, must(region.Request(ctx, sender.ID(), request.Call, nil))
+	}
+
+	_, first := attempt()
+	check.NoError(t, must(region.Approve(ctx, client.GrantFor(first, time.Now().Add(time.Hour)), operator)).Err())
+
+	const rules = "version: 4\nrules: [{name: owner-only, ask: {tool: Bash}, by: owner}]"
+	layer := must(constitution.ParseLayer([]byte(rules), effect.RegionLayer, nil))
+	change := must(operate.ReplaceRegionRules(must(region.Policy(ctx)), layer))
+	check.NoError(t, must(change.Submit(ctx, region, operator)).Err())
+
+	receipt, second := attempt()
+	check.Equal(t, receipt.Verdict, outcome.Held)
+	check.Equal(t, second.State, outcome.RequestPending)
+	check.Equal(t, second.Entry, *receipt.Index)
 }

@@ -218,12 +218,30 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	if err != nil {
 		return err
 	}
+	return sub.submitStep(cmd, action, id, to)
+}
 
-	p, err := action.Transition(id, to)
+// submitStep submits a step. If its approved request no longer covers it, it submits a new request, and prints only the
+// receipt for that.
+func (s *submission) submitStep(cmd *cobra.Command, action client.Action, id string, to session.State) error {
+	payload, err := action.Transition(id, to)
 	if err != nil {
 		return err
 	}
-	return sub.Submit(cmd.Context(), p)
+
+	isRenewed := false
+	s.Report = func(result client.BatchResult) error {
+		if action, isRenewed = action.RenewRequest(result.Receipt); isRenewed {
+			return nil
+		}
+		return s.recordOutcome(cmd.Context(), result)
+	}
+	if err := s.Submit(cmd.Context(), payload); err != nil || !isRenewed {
+		return err
+	}
+
+	cli.Note(cmd, "The approval no longer covers this call, so the call requires a new one.")
+	return s.submitStep(cmd, action, id, to)
 }
 
 // fetchRules returns the active rules, or nil if the region does not respond.
