@@ -187,7 +187,9 @@ func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 
 		switch {
 		case !hasRecord && age > OverdueAfter:
-			_ = r.updateIfPending(ctx, seen, r.markOverdue)
+			_ = r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
+				return r.markOverdue(tx, pending, "timed out waiting for the result of a tool call")
+			})
 		case hasRecord && age > OverdueKept:
 			_ = r.home.Store.Update(ctx, func(tx *store.Tx) error {
 				tx.DeletePending(seen.Key, seen.Record)
@@ -198,16 +200,33 @@ func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 }
 
 // markOverdue records a call without a result. It stays pending, so that a late result is recorded with its approval.
-func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending) error {
-	if pending.Overdue { // another process was faster
+func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending, reason string) error {
+	if pending.Overdue { // it has its record
 		return nil
 	}
 
-	const reason = "timed out waiting for the result of a tool call"
 	if err := r.completeUnreported(tx, pending, store.ResultUnknown, reason); err != nil {
 		return err
 	}
 	pending.Overdue = true
 	pending.save(tx)
 	return nil
+}
+
+// EndPending records all pending tool calls without a result, and ignores any result that they report later. Call it
+// before the home moves to another region, which must not receive earlier calls. The error may match [outbox.ErrFull].
+func (r *Recorder) EndPending(ctx context.Context) error {
+	const reason = "the machine left the region before a tool call reported its result"
+
+	return r.home.Store.Update(ctx, func(tx *store.Tx) error {
+		for _, pending := range decodeToolCalls(tx.AllPending()) {
+			if err := r.markOverdue(tx, pending, reason); err != nil {
+				return err
+			}
+
+			pending.Final = true
+			pending.save(tx)
+		}
+		return nil
+	})
 }

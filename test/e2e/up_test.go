@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestUp follows a developer from the first `bizra up` to `bizra down`.
@@ -250,6 +251,32 @@ func TestUp_JoinsTeam(t *testing.T) {
 	u.mustRun("up", "--team", line)
 	u.call("c5", "git show")
 	u.awaitRecorded(node.Client(), 2)
+}
+
+// Two calls are running when the user joins. One reports its result twice, and the other ends with its turn.
+func TestUp_KeepsRunningCallsFromTeam(t *testing.T) {
+	t.Parallel()
+	team := Bootstrap(t, Options{Voters: 1})
+	node := team.Voters[0]
+	u := newUser(t)
+	u.up()
+	u.runHook("PreToolUse", "c1", "make private")
+	u.runHook("PreToolUse", "c2", "make secret")
+
+	u.mustRun("up", "--yes", "--team", inviteWorkstation(team, node, "ada"))
+	u.runHook("PostToolUse", "c1", "make private")
+	u.runHook("PostToolUse", "c1", "make private")
+	u.runHook("SessionEnd", "", "")
+	u.call("c3", "git diff")
+	u.mustRun("hook", "flush")
+	u.awaitRecorded(node.Client(), 1)
+
+	u.mustRun("up", "--no-team")
+	for _, row := range []string{"2", "3"} {
+		check.Eventually(t, Patience, "the local ledger has call "+row, func() bool {
+			return strings.Contains(u.mustRun("log", "show", row), "checked: matches")
+		})
+	}
 }
 
 func TestUp_RejoinsAfterRevocation(t *testing.T) {

@@ -10,8 +10,11 @@ import (
 
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/internal/autostart"
@@ -262,6 +265,13 @@ func (h *installation) moveRecords(
 	move := func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 		defer cancel()
+
+		if from != to {
+			if err := h.endRunningCalls(ctx); err != nil {
+				return err
+			}
+		}
+
 		unsent, err = h.home.Move(ctx, from, to, func(c *settings.Config) { c.Name = cmp.Or(name, c.Name) })
 		return err
 	}
@@ -275,4 +285,18 @@ func (h *installation) moveRecords(
 		return unsent, err
 	}
 	return unsent, change()
+}
+
+// endRunningCalls records the calls that have no result yet. Otherwise they would be sent to the next region.
+func (h *installation) endRunningCalls(ctx context.Context) error {
+	err := record.New(h.home).EndPending(ctx)
+	if err == nil {
+		err = modelcall.Recover(ctx, h.home)
+	}
+
+	// A full outbox must not keep the user from leaving a region that accepts no records.
+	if errors.Is(err, outbox.ErrFull) {
+		return nil
+	}
+	return err
 }
