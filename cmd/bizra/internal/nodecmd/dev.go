@@ -136,7 +136,8 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 	if opts.constitution != "" {
-		if cfg.Constitution, err = rulefile.ReadConstitution(cmd, opts.constitution); err != nil {
+		cfg.Constitution, err = rulefile.ReadReplacement(cmd, opts.constitution, rulefile.DefaultConstitution())
+		if err != nil {
 			return err
 		}
 	}
