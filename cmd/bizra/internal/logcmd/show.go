@@ -300,6 +300,8 @@ func (s *shownCall) writeProof(w io.Writer, line terminal.LineFunc) {
 	line("log", "%s", s.Log)
 	line("rules", "%s", suggest.Complete(s.cmd, s.Rules))
 	switch {
+	case s.Attested && s.Regions > 1 && len(s.AttestedBy) == 0:
+		line("attested", "according to the node, but no certificate could be verified")
 	case s.Attested && s.Regions > 1:
 		line("attested", "by %d of %d regions: %s", len(s.AttestedBy), s.Regions, strings.Join(s.AttestedBy, ", "))
 	case s.Regions == 1:
