@@ -94,7 +94,7 @@ func parseDraftDecision(r *http.Request) draftDecision {
 		id:     r.PathValue("id"),
 		digest: r.FormValue("digest"),
 		step:   operate.Choice(r.FormValue("step")),
-		reason: r.PostFormValue("reason"),
+		reason: strings.Join(strings.Fields(r.PostFormValue("reason")), " "), // it is shown on one line
 	}
 }
 
