@@ -223,6 +223,8 @@ func FindRefusal(transcript, id string) string {
 		return store.ResultRefused
 	case agentcli.ByCLI:
 		return store.ResultBlocked
+	case agentcli.Interrupted:
+		return store.ResultUnknown
 	}
-	return store.ResultUnknown
+	return ""
 }

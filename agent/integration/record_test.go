@@ -342,7 +342,12 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 	n := startRegion(t)
 	h := governtest.NewHome(t, n.URL)
 	transcript := filepath.Join(t.TempDir(), "s1.jsonl")
-	for call, person := range map[string]bool{"t1": true, "t2": false} {
+	denials := map[string]string{
+		"t1": `"toolDenialByPerson":true`,
+		"t2": `"permissionDecision":{"decision":"reject"}`,
+		"t3": `"toolCallEnded":"stopped_during_run"`,
+	}
+	for call, denial := range denials {
 		before := strings.Replace(governtest.BashBefore("s1", call, "ls "+call), "/t.jsonl", transcript, 1)
 		if s := governtest.RunHook(t, h, before); s.Decision() != "" {
 			t.Fatalf("the call %s gets %+v, want no opinion", call, s)
@@ -353,7 +358,7 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 			t.Errorf("%s has no result yet: %v, %d records", call, err, governtest.OutboxLen(t, h))
 		}
 
-		line := fmt.Sprintf(`{"message":{"content":[{"type":"tool_result","tool_use_id":%q}]},"toolDenialKind":"user-rejected","toolDenialByPerson":%v}`+"\n", call, person)
+		line := fmt.Sprintf(`{"message":{"content":[{"type":"tool_result","tool_use_id":%q}]},"toolDenialKind":"user-rejected",%s}`+"\n", call, denial)
 		f, err := os.OpenFile(transcript, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 		if err != nil {
 			t.Fatal(err)
@@ -372,16 +377,17 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 		}
 	}
 
-	governtest.RunHook(t, h, governtest.StopEvent("s1"))
-	governtest.Flush(t, h)
 	results := map[string]string{}
 	for _, r := range governtest.LogLines(t, h) {
 		results[r.Command] = r.Result
 	}
 
-	if fmt.Sprint(results) != "map[ls t1:refused ls t2:blocked]" {
+	if fmt.Sprint(results) != "map[ls t1:refused ls t2:blocked ls t3:unknown]" {
 		t.Errorf("the log has the results %v", results)
 	}
+
+	governtest.RunHook(t, h, governtest.StopEvent("s1"))
+	governtest.Flush(t, h)
 
 	var ledgers []string
 	for _, p := range readLedger(t, n) {
@@ -390,9 +396,8 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 		}
 	}
 
-	if len(ledgers) != 2 || !strings.Contains(fmt.Sprint(ledgers), "suspended refused") || !strings.Contains(fmt.Sprint(ledgers), "suspended blocked") {
-		t.Errorf("the ledger has the results %v", ledgers)
-	}
+	slices.Sort(ledgers)
+	check.Equal(t, ledgers, []string{"suspended blocked", "suspended refused", "suspended unknown"})
 }
 
 // TestCompareLog_DetectsChangedResultOfApprovedCall changes the result of a call whose proof was made before it ran.

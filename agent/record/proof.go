@@ -268,18 +268,21 @@ func (p *Pending) violatesRule() bool {
 	return p.ViolatedRule != "" && p.Data.Approval == "" && !p.InLedger()
 }
 
-// inferResult returns the result and reason to record for a call that reported none. findRefusal may be nil.
-func (p *Pending) inferResult(findRefusal RefusalFinder) (result, reason string) {
+// inferResult returns the result and reason to record for a call that reported none. hasEnded is false if the call may
+// still be running. findRefusal may be nil.
+func (p *Pending) inferResult(findRefusal RefusalFinder) (result, reason string, hasEnded bool) {
 	if findRefusal != nil {
 		result = findRefusal(p.Transcript, p.Call)
 	}
 	switch result {
 	case store.ResultRefused:
-		return store.ResultRefused, "the user rejected a tool call in the agent CLI"
+		return result, "the user rejected a tool call in the agent CLI", true
 	case store.ResultBlocked:
-		return store.ResultBlocked, "the agent CLI did not run a tool call"
+		return result, "the agent CLI did not run a tool call", true
+	case store.ResultUnknown:
+		return result, "a tool call was interrupted, and may have run", true
 	}
-	return store.ResultUnknown, "no result was reported for a tool call: the user rejected it, or the CLI exited"
+	return store.ResultUnknown, "no result was reported for a tool call: the user rejected it, or the CLI exited", false
 }
 
 // unreportedStep returns the step for a call without a reported result. It may or may not have run, so the step only

@@ -22,8 +22,8 @@ type Session struct {
 }
 
 // RefusalFinder finds out why a call has no result, for agents that do not report refusals. It receives
-// [policy.Call.Transcript] and [policy.Call.ID], and returns [store.ResultRefused], [store.ResultBlocked] or
-// [store.ResultUnknown].
+// [policy.Call.Transcript] and [policy.Call.ID], and returns [store.ResultRefused], [store.ResultBlocked], or
+// [store.ResultUnknown] for a call that was interrupted. It returns "" if the call may still be running.
 type RefusalFinder func(transcript, id string) string
 
 // End ends the turn of a session, and records its calls that have no result. It writes its error to the log.
@@ -42,7 +42,7 @@ func (r *Recorder) endTurn(ctx context.Context, session Session) error {
 		if session.owner != "" && pending.Owner != session.owner {
 			continue
 		}
-		result, reason := pending.inferResult(session.Refused)
+		result, reason, _ := pending.inferResult(session.Refused)
 		if err := r.resolveUnreported(ctx, pending, result, reason); err != nil {
 			return err
 		}
@@ -98,8 +98,8 @@ func (r *Recorder) resolveUnreported(ctx context.Context, seen *Pending, result,
 	})
 }
 
-// ResolveRefused records the calls that were refused without a report. Otherwise they seem to wait until the end of
-// their turn. It also records the denials that a fault has kept out of the store.
+// ResolveRefused records the calls that were refused or interrupted without a report. Otherwise they seem to wait until
+// the end of their turn. It also records the denials that a fault has kept out of the store.
 func (r *Recorder) ResolveRefused(ctx context.Context, findRefusal RefusalFinder) error {
 	r.StoreLateDenials(ctx)
 	calls, err := r.pendingToolCalls()
@@ -108,8 +108,8 @@ func (r *Recorder) ResolveRefused(ctx context.Context, findRefusal RefusalFinder
 	}
 
 	for _, pending := range calls {
-		result, reason := pending.inferResult(findRefusal)
-		if result == store.ResultUnknown {
+		result, reason, hasEnded := pending.inferResult(findRefusal)
+		if !hasEnded {
 			continue
 		}
 		if err := r.resolveUnreported(ctx, pending, result, reason); err != nil {

@@ -10,18 +10,19 @@ import (
 // transcriptReadMax is how much of a transcript's end is searched for a refusal.
 const transcriptReadMax = 8 << 20
 
-// Refuser says who refused a tool call that the hook did not deny.
-type Refuser string
+// Refusal says what has stopped a tool call that the hook did not deny.
+type Refusal string
 
-// The values of [Refuser].
+// The values of [Refusal].
 const (
-	ByPerson Refuser = "person" // the user chose "No"
-	ByCLI    Refuser = "cli"    // the CLI's own permissions, such as in a session without a user
+	ByPerson    Refusal = "person"      // the user chose "No"
+	ByCLI       Refusal = "cli"         // the CLI's own permissions, such as in a session without a user
+	Interrupted Refusal = "interrupted" // the call may have run, for example until the user pressed Esc
 )
 
 // FindRefusal looks for a refused call in the transcript of Claude Code, which sends no event after a refusal. It
 // returns "" if there is none. Other CLIs write other transcripts, which never match.
-func FindRefusal(transcript, call string) Refuser {
+func FindRefusal(transcript, call string) Refusal {
 	if transcript == "" || call == "" {
 		return ""
 	}
@@ -48,19 +49,37 @@ func FindRefusal(transcript, call string) Refuser {
 			continue
 		}
 
-		var l struct {
-			Kind     string `json:"toolDenialKind"`
-			ByPerson bool   `json:"toolDenialByPerson"`
-		}
-		switch {
-		case json.Unmarshal(line, &l) != nil || l.Kind == "":
-			// The words are inside a text, and are not fields of the line.
-		case l.ByPerson:
-			return ByPerson
-		default:
-			return ByCLI
+		// Without Kind, the words are inside a text, and are not fields of the line.
+		var denial transcriptDenial
+		if json.Unmarshal(line, &denial) == nil && denial.Kind != "" {
+			return denial.refusal()
 		}
 	}
 
 	return ""
+}
+
+// transcriptDenial has the fields with which Claude Code marks the result of a stopped call.
+type transcriptDenial struct {
+	Kind       string `json:"toolDenialKind"`
+	ByPerson   bool   `json:"toolDenialByPerson"`
+	Ended      string `json:"toolCallEnded"` // such as "stopped_during_run"
+	Permission struct {
+		Decision string `json:"decision"`
+	} `json:"permissionDecision"`
+}
+
+// refusal says that the call did not run only if there is evidence for that. An interrupted call has the same Kind as a
+// rejected one.
+func (d *transcriptDenial) refusal() Refusal {
+	switch {
+	case d.Ended != "":
+		return Interrupted
+	case d.ByPerson:
+		return ByPerson
+	case d.Permission.Decision == "reject":
+		return ByCLI
+	default:
+		return Interrupted
+	}
 }
