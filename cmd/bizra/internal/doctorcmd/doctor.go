@@ -232,6 +232,7 @@ func (opts *doctorOptions) checkDirs(cmd *cobra.Command, dirs []string) (finding
 	for _, dir := range dirs {
 		findings = append(findings, checkFileSystem(dir)...)
 	}
+	findings = append(findings, checkMode(dir)...)
 
 	if len(opts.cli) > 0 || !servicedir.HasRegion(dir) {
 		return findings, nil
@@ -245,6 +246,26 @@ func (opts *doctorOptions) checkDirs(cmd *cobra.Command, dirs []string) (finding
 	ctx, cancel := cli.WithTimeout(cmd, doctorTimeout)
 	defer cancel()
 	return append(findings, finding{g.Dir, checkLog(ctx, cmd, g)}), nil
+}
+
+// checkMode returns a warning if the guard only observes, and otherwise nothing.
+func checkMode(dir homedir.Dir) []finding {
+	if !dir.Has(settings.FileConfig) {
+		return nil
+	}
+
+	home, err := settings.Open(string(dir))
+	if err != nil || home.Config.Mode != settings.Observe { // the check of the hooks reports such an error
+		return nil
+	}
+
+	return labelFindings(home.Dir, wire.Finding{
+		Code:     "observe-mode",
+		Severity: wire.SeverityWarning,
+		Subject:  "mode",
+		Text:     "the guard only observes calls, and denies none",
+		Advice:   "run `bizra hook mode enforce` to enforce the rules",
+	})
 }
 
 // checkFileSystem returns a fault if the guard cannot read a directory, and otherwise nothing.
