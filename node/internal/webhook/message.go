@@ -121,7 +121,7 @@ func (m *message) describe(call *approvals.Request) string {
 	case outcome.RequestRejected:
 		return subject + " was rejected."
 	case outcome.RequestExpired:
-		return subject + " expired because no one approved or rejected it in time."
+		return subject + " expired without a valid approval."
 	default:
 		because := ""
 		if len(call.Rules) > 0 {
