@@ -28,9 +28,16 @@ type UnknownNameError struct {
 	Name    string
 	Similar string // a name that exists, or ""
 	First   int64  // the first entry that was searched
+
+	WorkstationAgent string // set if Name is a workstation: the ID of one of its agents
 }
 
 func (e *UnknownNameError) Error() string {
+	if e.WorkstationAgent != "" {
+		return fmt.Sprintf("%q is a workstation: specify one of its agents, such as %q, or filter by its person",
+			e.Name, e.WorkstationAgent)
+	}
+
 	searched := "the ledger"
 	if e.First > 0 {
 		searched = fmt.Sprintf("the ledger from entry %d onward", e.First)
@@ -120,6 +127,9 @@ func (n *nameChecker) addEntry(recorded *entry.Entry, row *calls.Row) {
 		n.rule.add(calls.RuleNames(&row.Call)...)
 		n.approver.add(row.Approver, row.ApprovedBy)
 		n.addEffectWords(calls.EffectWords(row.Effects)...)
+		if strings.HasPrefix(row.AgentID, n.agent.Name+".") {
+			n.agent.WorkstationAgent = row.AgentID
+		}
 	}
 
 	if recorded.Accepted(action.RegionRules) {
@@ -148,6 +158,11 @@ func (n *nameChecker) addRules(rules []effect.Rule) {
 
 // check adds the names in the state, and returns an [*UnknownNameError] for the first filter that matches none.
 func (n *nameChecker) check(view *fsm.View, coverage *Coverage) error {
+	// A workstation is in the registry, but only its agents make calls.
+	if !n.agent.exists && n.agent.WorkstationAgent != "" {
+		return &n.agent.UnknownNameError
+	}
+
 	n.rule.add(fate.BreakerRuleName, fate.SNRRuleName, fate.RepeatRuleName)
 	n.approver.add(outcome.ApprovalClick)
 	n.addEffectWords(calls.EffectVocabulary()...)

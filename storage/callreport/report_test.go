@@ -167,6 +167,18 @@ func TestReport_RejectsUnknownNames(t *testing.T) {
 	}
 }
 
+func TestReport_RejectsWorkstationAsAgent(t *testing.T) {
+	s := newReportRig(t)
+	s.region.Enroll("bob", "shop")
+	s.agent = s.region.Enroll("bob.codex", "shop")
+	s.recordCall("s", "A-1", nil)
+
+	_, err := callreport.List(t.Context(), s.config(wire.CallQuery{Agent: "bob"}), func(*wire.Call) error { return nil })
+	if err == nil || !strings.Contains(err.Error(), `such as "bob.codex"`) {
+		t.Errorf("got %v, want an error that names an agent of the workstation", err)
+	}
+}
+
 func TestReport_AcceptsKnownNamesWithoutCalls(t *testing.T) {
 	s := newReportRig(t)
 	s.region.Enroll("idle", "bank")

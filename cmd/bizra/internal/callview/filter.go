@@ -48,8 +48,8 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f.StringVar(&opts.since, "since", "",
 		"show only calls since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
 	f.StringVar(&opts.until, "until", "", "show only calls before this time")
-	f.StringVar(&opts.agent, "agent", "", "show only calls from this agent CLI (such as claude), invitation or "+
-		"agent_id")
+	f.StringVar(&opts.agent, "agent", "", "show only calls from this agent CLI (such as claude), agent "+
+		"invitation or agent_id")
 	f.StringVar(&opts.person, "person", "", "show only calls from agents that this person is responsible for")
 	f.StringVar(&opts.effect, "effect", "",
 		"show only calls whose effects contain these words, such as delete, secret or production")
