@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -98,4 +99,20 @@ func Must[T any](value T, err error) T {
 		panic(err)
 	}
 	return value
+}
+
+// CheckExclusiveFlags returns a usage error if the command line has flags that exclude each other.
+func CheckExclusiveFlags(cmd *cobra.Command) error {
+	err := cmd.ValidateFlagGroups()
+	if err == nil {
+		return nil
+	}
+
+	// Cobra has no error type for this. Its message ends with "; [deny show] were all set".
+	_, list, _ := strings.Cut(err.Error(), "; [")
+	names := strings.Fields(strings.TrimSuffix(list, "] were all set"))
+	if len(names) < 2 {
+		return usage.Mark(err)
+	}
+	return usage.Errorf("--%s cannot be combined with --%s", names[0], names[1])
 }

@@ -56,7 +56,7 @@ func AddGlobalFlags(root *cobra.Command) {
 		if flags.Changed(NodeFlag) && len(cli.Must(flags.GetStringSlice(NodeFlag))) == 0 {
 			return usage.Errorf("--node is empty: specify a node URL, or omit the flag")
 		}
-		return nil
+		return cli.CheckExclusiveFlags(cmd)
 	}
 }
 
