@@ -112,7 +112,7 @@ func (c *CLI) readSettings(text string) (*node, error) {
 	}
 
 	if err != nil {
-		return nil, fmt.Errorf("%s ignores the whole file because %w", c.Title, err)
+		return nil, fmt.Errorf("%s ignores the whole file: %w", c.Title, err)
 	}
 	return root, nil
 }

@@ -123,7 +123,7 @@ func addDecision(call *wire.Call, line *store.LogLine, at time.Time) {
 		call.Verdict = outcome.Denied
 	default:
 		call.Verdict = outcome.Recorded
-		call.Message = "The agent CLI did not ask the guard before it ran the call."
+		call.Message = "The guard has no record that it allowed this call before it ran."
 	}
 
 	if line.Awaits != "" {
