@@ -167,9 +167,11 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 func compareApprover(shown *wire.Call, approver, person string) string {
 	approverDiffers := shown.Approver != "" && shown.Approver != approver
 	personDiffers := shown.ApprovedBy != "" && shown.ApprovedBy != person
+	showsKey := shown.Approver != "" && shown.Approver != outcome.ApprovalClick
 
 	switch {
-	case approverDiffers && approver != "", personDiffers && person != "":
+	// A person is known only by their key.
+	case approverDiffers && approver != "", personDiffers && (person != "" || !showsKey):
 		return logChanged + "approver"
 	// A held call's entry precedes the decision, and the ledger names no person for an operator's key.
 	case approverDiffers:

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -79,4 +80,11 @@ func TestCompareApprover(t *testing.T) {
 
 func TestCompareApprover_AcceptsCallThatShowsNone(t *testing.T) {
 	check.Equal(t, compareApprover(&wire.Call{}, "key-1", "ada"), logMatches)
+}
+
+func TestCompareApprover_RejectsPersonWithoutKey(t *testing.T) {
+	for _, approver := range []string{"", outcome.ApprovalClick} {
+		shown := &wire.Call{Approver: approver, ApprovedBy: "ada"}
+		check.Equal(t, compareApprover(shown, approver, ""), logChanged+"approver")
+	}
 }
