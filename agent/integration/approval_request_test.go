@@ -5,8 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/constitution"
@@ -251,4 +253,20 @@ func TestRequest_EndsWhenBreakerCloses(t *testing.T) {
 	if request, err := home.Approvals().State(t.Context(), kept); err != nil || request.State != "" {
 		t.Errorf("the call has run, and its request is %q (%v), want none", request.State, err)
 	}
+}
+
+// The result of the first run is ignored, but that run must still use up its approval.
+func TestEndPending_RequiresNewApprovalForNextRun(t *testing.T) {
+	check.E2E(t)
+
+	region := startRegionWithRules(t, `{name: notes, ask: {tool: mcp__shop__note}}`)
+	home := region.newWorkstation()
+	_, call := governtest.CallAtTwoIntegrations(t, "adapter", "note")
+	region.approve(home, wantHeld(t, home, call, "notes"))
+	governtest.WantVerdict(t, home, "the approved call", call, effect.Allow)
+
+	check.NoError(t, record.New(home.Home).EndPending(t.Context()))
+	check.NoError(t, governtest.Reopen(t, home).After(t.Context(), call, govern.Result{}))
+
+	governtest.WantVerdict(t, home, "the next run", call, effect.Deny)
 }

@@ -31,7 +31,6 @@ type Pending struct {
 	Transcript   string          `json:"transcript,omitempty"`
 	InputChanged bool            `json:"changed,omitempty"`       // another hook changed the input
 	Overdue      bool            `json:"overdue,omitempty"`       // it has a record; see [Recorder.StoreOverdue]
-	Final        bool            `json:"final,omitempty"`         // its result is ignored; see [Recorder.EndPending]
 	Private      bool            `json:"private,omitempty"`       // the result may quote a memory
 	SendsOutput  bool            `json:"sends_output,omitempty"`  // even if the record is not a full one
 	ViolatedRule string          `json:"violated_rule,omitempty"` // rule that denies the call or requires approval
@@ -185,11 +184,6 @@ func (r *Recorder) Complete(tx *store.Tx, pending *Pending, result *store.LogLin
 func (r *Recorder) moveToOutbox(
 	tx *store.Tx, turn *store.Turn, pending *Pending, result *store.LogLine, step store.Step,
 ) error {
-	// The call stays pending. Otherwise a second report of its result would be recorded as a new call.
-	if pending.Final {
-		return nil
-	}
-
 	turn.Calls++
 	if result.Result == store.ResultFailed {
 		turn.Failed++

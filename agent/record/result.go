@@ -143,7 +143,7 @@ func (r *Recorder) trustApprovedTargets(tx *store.Tx, ran *Pending) {
 }
 
 // findCallOfResult returns the pending call that a result belongs to, or nil. isDuplicate is true if there is none
-// because the result is already recorded.
+// because the result is already recorded, or [Recorder.EndPending] has recorded the call without it.
 func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending *Pending, isDuplicate bool) {
 	call := report.call
 
@@ -154,7 +154,9 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	}
 
 	if call.ID == "" || tx.Response(report.dedupKey).Record == "" {
-		return r.findPending(tx, call, report.inputDigest), false
+		pending = r.findPending(tx, call, report.inputDigest)
+		hasEnded := pending == nil && tx.Response(endedKey(call.Session, pendingKey(call))).Record != ""
+		return pending, hasEnded
 	}
 
 	// This result was reported before. It counts again only if the same call has been allowed again.

@@ -187,9 +187,7 @@ func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 
 		switch {
 		case !hasRecord && age > OverdueAfter:
-			_ = r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
-				return r.markOverdue(tx, pending, "timed out waiting for the result of a tool call")
-			})
+			_ = r.updateIfPending(ctx, seen, r.markOverdue)
 		case hasRecord && age > OverdueKept:
 			_ = r.home.Store.Update(ctx, func(tx *store.Tx) error {
 				tx.DeletePending(seen.Key, seen.Record)
@@ -200,11 +198,12 @@ func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 }
 
 // markOverdue records a call without a result. It stays pending, so that a late result is recorded with its approval.
-func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending, reason string) error {
-	if pending.Overdue { // it has its record
+func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending) error {
+	if pending.Overdue { // another process was faster
 		return nil
 	}
 
+	const reason = "timed out waiting for the result of a tool call"
 	if err := r.completeUnreported(tx, pending, store.ResultUnknown, reason); err != nil {
 		return err
 	}
@@ -216,16 +215,17 @@ func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending, reason string) er
 // EndPending records all pending tool calls without a result, and ignores any result that they report later. Call it
 // before the home moves to another region, which must not receive earlier calls. The error may match [outbox.ErrFull].
 func (r *Recorder) EndPending(ctx context.Context) error {
-	const reason = "the machine left the region before a tool call reported its result"
+	const reason = "a change of region began before a tool call reported its result"
 
 	return r.home.Store.Update(ctx, func(tx *store.Tx) error {
 		for _, pending := range decodeToolCalls(tx.AllPending()) {
-			if err := r.markOverdue(tx, pending, reason); err != nil {
+			tx.PutResponse(endedKey(pending.CLI, pending.Key), store.Response{Record: pending.Record})
+
+			if pending.Overdue { // it has its record
+				tx.DeletePending(pending.Key, pending.Record)
+			} else if err := r.completeUnreported(tx, pending, store.ResultUnknown, reason); err != nil {
 				return err
 			}
-
-			pending.Final = true
-			pending.save(tx)
 		}
 		return nil
 	})

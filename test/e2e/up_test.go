@@ -253,7 +253,7 @@ func TestUp_JoinsTeam(t *testing.T) {
 	u.awaitRecorded(node.Client(), 2)
 }
 
-// Two calls are running when the user joins. One reports its result twice, and the other ends with its turn.
+// Two calls are running when the user joins. One reports its result twice, and the other after its turn has ended.
 func TestUp_KeepsRunningCallsFromTeam(t *testing.T) {
 	t.Parallel()
 	team := Bootstrap(t, Options{Voters: 1})
@@ -267,6 +267,7 @@ func TestUp_KeepsRunningCallsFromTeam(t *testing.T) {
 	u.runHook("PostToolUse", "c1", "make private")
 	u.runHook("PostToolUse", "c1", "make private")
 	u.runHook("SessionEnd", "", "")
+	u.runHook("PostToolUse", "c2", "make secret")
 	u.call("c3", "git diff")
 	u.mustRun("hook", "flush")
 	u.awaitRecorded(node.Client(), 1)
