@@ -575,3 +575,22 @@ func TestConversation_IsFoundIfNameLooksLikeSecret(t *testing.T) {
 		}
 	}
 }
+
+// Gemini CLI and Copilot send no call IDs.
+func TestEndPending_KeepsLateResultFromLaterCall(t *testing.T) {
+	home := startRegionWithRules(t, asksLarge).newWorkstation()
+	earlier := governtest.ShellCall(t, "", "make private")
+	later := governtest.ShellCall(t, "", "git diff")
+
+	governtest.WantVerdict(t, home, "the earlier call", earlier, effect.Allow)
+	check.NoError(t, record.New(home.Home).EndPending(t.Context()))
+	governtest.WantVerdict(t, home, "the later call", later, effect.Allow)
+	check.NoError(t, home.After(t.Context(), earlier, govern.Result{}))
+	check.NoError(t, home.After(t.Context(), later, govern.Result{}))
+
+	var results []string
+	for _, line := range governtest.LogLines(t, home) {
+		results = append(results, line.Command+": "+line.Result)
+	}
+	check.Equal(t, results, []string{"make private: unknown", "git diff: done"})
+}

@@ -153,10 +153,14 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 		return pending, pending == nil
 	}
 
+	// Check this first. Without an ID, the result of an ended call could be taken for that of a later one.
+	hasEnded := tx.Response(endedKey(call.Session, pendingKey(call))).Record != ""
+	if hasEnded && len(pendingWithSameKey(tx, call)) == 0 {
+		return nil, true
+	}
+
 	if call.ID == "" || tx.Response(report.dedupKey).Record == "" {
-		pending = r.findPending(tx, call, report.inputDigest)
-		hasEnded := pending == nil && tx.Response(endedKey(call.Session, pendingKey(call))).Record != ""
-		return pending, hasEnded
+		return r.findPending(tx, call, report.inputDigest), false
 	}
 
 	// This result was reported before. It counts again only if the same call has been allowed again.
