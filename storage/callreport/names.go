@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
@@ -81,6 +82,8 @@ type nameChecker struct {
 	tool, agent, rule, person, approver, session *wantedName
 	effects                                      []*wantedName // one for each word
 	all                                          []*wantedName
+
+	prefixedAgent string // the agent_id of a call that has the form WANTED.PROGRAM
 }
 
 func newNameChecker(query *wire.CallQuery) *nameChecker {
@@ -128,7 +131,7 @@ func (n *nameChecker) addEntry(recorded *entry.Entry, row *calls.Row) {
 		n.approver.add(row.Approver, row.ApprovedBy)
 		n.addEffectWords(calls.EffectWords(row.Effects)...)
 		if strings.HasPrefix(row.AgentID, n.agent.Name+".") {
-			n.agent.WorkstationAgent = row.AgentID
+			n.prefixedAgent = row.AgentID
 		}
 	}
 
@@ -159,8 +162,12 @@ func (n *nameChecker) addRules(rules []effect.Rule) {
 // check adds the names in the state, and returns an [*UnknownNameError] for the first filter that matches none.
 func (n *nameChecker) check(view *fsm.View, coverage *Coverage) error {
 	// A workstation is in the registry, but only its agents make calls.
-	if !n.agent.exists && n.agent.WorkstationAgent != "" {
-		return &n.agent.UnknownNameError
+	if !n.agent.exists && n.prefixedAgent != "" {
+		named, err := view.Registry().Grant(n.agent.Name) // addRegistry reports an error
+		if err == nil && named.Role == grant.Workstation {
+			n.agent.WorkstationAgent = n.prefixedAgent
+			return &n.agent.UnknownNameError
+		}
 	}
 
 	n.rule.add(fate.BreakerRuleName, fate.SNRRuleName, fate.RepeatRuleName)

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
@@ -169,14 +170,28 @@ func TestReport_RejectsUnknownNames(t *testing.T) {
 
 func TestReport_RejectsWorkstationAsAgent(t *testing.T) {
 	s := newReportRig(t)
-	s.region.Enroll("bob", "shop")
 	s.agent = s.region.Enroll("bob.codex", "shop")
 	s.recordCall("s", "A-1", nil)
+
+	s.region.Now += 10 * time.Minute.Milliseconds() // a new sender repeats its nonces
+	invite := grant.Invite{Name: "bob", Role: grant.Workstation, Owner: "shop", Key: fsmtest.Key("line").Public()}
+	operator := s.region.Fed.Operator("a", s.region.Now)
+	s.region.Accept(operator.Sign(action.AccessInvite, invite.Data(s.region.Document(), "a"), ""))
 
 	_, err := callreport.List(t.Context(), s.config(wire.CallQuery{Agent: "bob"}), func(*wire.Call) error { return nil })
 	if err == nil || !strings.Contains(err.Error(), `such as "bob.codex"`) {
 		t.Errorf("got %v, want an error that names an agent of the workstation", err)
 	}
+}
+
+func TestReport_AcceptsIdleAgentWhoseIDIsPrefixOfAnother(t *testing.T) {
+	s := newReportRig(t)
+	s.region.Enroll("billing", "shop")
+	s.agent = s.region.Enroll("billing.eu", "shop")
+	s.recordCall("s", "A-1", nil)
+
+	_, coverage := s.list(s.config(wire.CallQuery{Agent: "billing"}))
+	wantStatement(t, coverage, "0 calls match: the list is complete")
 }
 
 func TestReport_AcceptsKnownNamesWithoutCalls(t *testing.T) {
