@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/internal/format"
@@ -101,18 +102,21 @@ func Must[T any](value T, err error) T {
 	return value
 }
 
-// CheckExclusiveFlags returns a usage error if the command line has flags that exclude each other.
-func CheckExclusiveFlags(cmd *cobra.Command) error {
-	err := cmd.ValidateFlagGroups()
-	if err == nil {
-		return nil
-	}
+// exclusiveAnnotation is where [cobra.Command.MarkFlagsMutuallyExclusive] stores a flag's groups, each as names that
+// are separated by spaces.
+const exclusiveAnnotation = "cobra_annotation_mutually_exclusive"
 
-	// Cobra has no error type for this. Its message ends with "; [deny show] were all set".
-	_, list, _ := strings.Cut(err.Error(), "; [")
-	names := strings.Fields(strings.TrimSuffix(list, "] were all set"))
-	if len(names) < 2 {
-		return usage.Mark(err)
-	}
-	return usage.Errorf("--%s cannot be combined with --%s", names[0], names[1])
+// CheckExclusiveFlags returns a usage error if the command line has flags that exclude each other. Cobra checks that
+// too, but its error is hard to read and has no type.
+func CheckExclusiveFlags(cmd *cobra.Command) (err error) {
+	cmd.Flags().Visit(func(flag *pflag.Flag) {
+		for _, group := range flag.Annotations[exclusiveAnnotation] {
+			for other := range strings.FieldsSeq(group) {
+				if err == nil && other != flag.Name && cmd.Flags().Changed(other) {
+					err = usage.Errorf("--%s cannot be combined with --%s", flag.Name, other)
+				}
+			}
+		}
+	})
+	return err
 }
