@@ -153,7 +153,7 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 		return pending, pending == nil
 	}
 
-	// Check this first. Without an ID, the result of an ended call could be taken for that of a later one.
+	// This must precede findPending. If calls have no IDs, it could match an ended call's result to a later call.
 	hasEnded := tx.Response(endedKey(call.Session, pendingKey(call))).Record != ""
 	if hasEnded && len(pendingWithSameKey(tx, call)) == 0 {
 		return nil, true

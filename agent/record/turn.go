@@ -212,8 +212,9 @@ func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending) error {
 	return nil
 }
 
-// EndPending records all pending tool calls without a result, and ignores any result that they report later. Call it
-// before the home moves to another region, which must not receive earlier calls. The error may match [outbox.ErrFull].
+// EndPending records each pending tool call with the result unknown. Any result that the call reports later is ignored.
+// Call it before the home changes regions, so that the new region receives no earlier calls. The error may match
+// [outbox.ErrFull].
 func (r *Recorder) EndPending(ctx context.Context) error {
 	const reason = "a change of region began before a tool call reported its result"
 

@@ -83,7 +83,7 @@ type nameChecker struct {
 	effects                                      []*wantedName // one for each word
 	all                                          []*wantedName
 
-	prefixedAgent string // the agent_id of a call that has the form WANTED.PROGRAM
+	prefixedAgent string // an agent_id that starts with the agent filter and a dot, or ""
 }
 
 func newNameChecker(query *wire.CallQuery) *nameChecker {
@@ -163,7 +163,7 @@ func (n *nameChecker) addRules(rules []effect.Rule) {
 func (n *nameChecker) check(view *fsm.View, coverage *Coverage) error {
 	// A workstation is in the registry, but only its agents make calls.
 	if !n.agent.exists && n.prefixedAgent != "" {
-		named, err := view.Registry().Grant(n.agent.Name) // addRegistry reports an error
+		named, err := view.Registry().Grant(n.agent.Name) // addRegistry returns any error of this lookup
 		if err == nil && named.Role == grant.Workstation {
 			n.agent.WorkstationAgent = n.prefixedAgent
 			return &n.agent.UnknownNameError

@@ -132,7 +132,7 @@ func TestLogShow_ChecksApproverAgainstLedger(t *testing.T) {
 	u.runWithPassphrase("approve", u.attemptHeldCall("npm publish"))
 	check.Equal(t, u.isAllowed("npm publish"), true)
 
-	// The approver key of a personal region is an operator's, for which only the local log names a person.
+	// In a personal region, the user approves with an operator key. The ledger names no person for such a key.
 	check.Eventually(t, Patience, "the ledger confirms the key", func() bool {
 		return strings.Contains(u.mustRun("log", "show", "1"), "the approver's key but not their name")
 	})

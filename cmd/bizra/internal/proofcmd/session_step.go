@@ -221,8 +221,8 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	return sub.submitStep(cmd, action, id, to)
 }
 
-// submitStep submits a step. If its approved request no longer covers it, it submits a new request, and prints only the
-// receipt for that.
+// submitStep submits a step. If the step's approval no longer covers the call, submitStep requests a new one, and
+// prints only the receipt of that request.
 func (s *submission) submitStep(cmd *cobra.Command, action client.Action, id string, to session.State) error {
 	payload, err := action.Transition(id, to)
 	if err != nil {

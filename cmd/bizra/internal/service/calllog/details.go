@@ -162,8 +162,8 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 	d.Log = compareApprover(d.Call, approver, ruling.ApprovedBy)
 }
 
-// compareApprover returns [Details.Log] for a call whose record matches its proof. approver and person are from the
-// ledger. It checks the call that is shown, because the record may take its approver from another line of the log.
+// compareApprover compares a call's displayed approver with the ledger's approver and person, and returns the text for
+// [Details.Log]. It does not use the log record, whose approver may come from a different line than the displayed one.
 func compareApprover(shown *wire.Call, approver, person string) string {
 	approverDiffers := shown.Approver != "" && shown.Approver != approver
 	personDiffers := shown.ApprovedBy != "" && shown.ApprovedBy != person
