@@ -43,7 +43,6 @@ func (n *Node) startServices() (err error) {
 		Appended:          n.onAppended,
 		Traces:            n.traces,
 		Permit:            n.newPermitFunc(),
-		Pace:              n.voter.commitPace,
 		SealAfterProposal: n.voter.sealAfterProposal,
 		Analyzer:          leaderanalysis.NewEngine(),
 		Screen:            n.state.screenCalls,

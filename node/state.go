@@ -145,7 +145,6 @@ func (m *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 
 	m.owner.node.metrics.Apply.Observe(took.Seconds())
 	if err == nil {
-		m.owner.node.voter.recordApplyTime(cmds, results, took)
 		m.activateDocumentIfChanged()
 	}
 	return results, err

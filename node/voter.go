@@ -5,7 +5,6 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -17,7 +16,6 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -55,15 +53,6 @@ func (v *voter) notifyApplied(res *fsm.Result) {
 	}
 	if driver := v.attester.Load(); driver != nil {
 		driver.Applied(res)
-	}
-
-	if mirrors := v.mirrors.Load(); mirrors != nil {
-		if res.Checkpoint != nil {
-			mirrors.RecordOwnCheckpoint(res.Checkpoint.Size)
-		}
-		if a := res.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
-			mirrors.RecordOwnCertificate(a.Size)
-		}
 	}
 
 	if membership := v.membership.Load(); membership != nil {
@@ -200,33 +189,4 @@ func (v *voter) foreignVoters() map[peer.ID]p2p.ForeignVoter {
 		return mirrors.Voters()
 	}
 	return nil
-}
-
-// recordApplyTime tells the mirrors how long this region's proofs took to apply, which determines [voter.commitPace].
-func (v *voter) recordApplyTime(cmds []fsm.Command, results []fsm.Result, took time.Duration) {
-	mirrors := v.mirrors.Load()
-	if mirrors == nil {
-		return
-	}
-
-	var proofs, bytes int
-	for i := range results {
-		// Other regions cause some of the commands without proofs, such as votes. Their time must not count.
-		if len(results[i].Receipts) == 0 {
-			return
-		}
-		proofs += len(results[i].Receipts)
-		bytes += len(cmds[i].Data)
-	}
-	mirrors.RecordOwnProofs(proofs, bytes, took)
-}
-
-// commitPace returns how many entries per second the leader may commit so that mirrors keep up, or 0 for no limit. It
-// implements [submit.Config.Pace].
-func (v *voter) commitPace() float64 {
-	mirrors := v.mirrors.Load()
-	if mirrors == nil {
-		return 0
-	}
-	return mirrors.Pace()
 }

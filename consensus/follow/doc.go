@@ -29,7 +29,7 @@
 //   - If the peers have pruned what a replica lacks, state sync builds a new store from a certified snapshot, and
 //     trusts no peer: see sync.go. Other peers are queried before a claim of pruning is believed: see pruned.go.
 //   - A panic while a mirror replays entries or imports a snapshot stops only that mirror: see panic.go.
-//   - Another region cannot slow the remaining regions below an equal share: see scheduler.go and pace.go.
+//   - Another region cannot slow the remaining regions below an equal share: see scheduler.go.
 //   - Frames, entries, streams and waits have limits. A reader that is too slow is disconnected.
 //
 // Inside a region, the voters are trusted: see voters.go.

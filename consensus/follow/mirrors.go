@@ -181,7 +181,6 @@ type Mirrors struct {
 	cfg          MirrorsConfig
 	mirrors      map[string]*Mirror
 	scheduler    *scheduler
-	pacer        pacer
 	mergedVoters atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // cached result of Voters; nil if outdated
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
@@ -200,7 +199,6 @@ func NewMirrors(cfg MirrorsConfig) *Mirrors {
 		cfg:            cfg,
 		mirrors:        make(map[string]*Mirror),
 		scheduler:      newScheduler(runtime.GOMAXPROCS(0)),
-		pacer:          pacer{latency: lateMax},
 		cancel:         cancel,
 		modeChanged:    make(chan struct{}, 1),
 		votersByRegion: make(map[string]map[peer.ID]p2p.ForeignVoter),

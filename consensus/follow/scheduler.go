@@ -24,8 +24,7 @@ const (
 
 // scheduler shares half of the processors among the other regions. It is safe for concurrent use.
 type scheduler struct {
-	cores    float64 // half of the processors
-	turnsMax int     // concurrent turns, except for those that were passed
+	turnsMax int // concurrent turns, except for those that were passed
 
 	mu        sync.Mutex // guards the fields below, and every cpuShare
 	shares    map[string]*cpuShare
@@ -45,7 +44,6 @@ type cpuShare struct {
 
 func newScheduler(processors int) *scheduler {
 	return &scheduler{
-		cores:     float64(processors) / 2,
 		turnsMax:  max(1, processors/2),
 		shares:    map[string]*cpuShare{},
 		turnEnded: make(chan struct{}),

@@ -2,8 +2,7 @@
 //
 // Every node has a [Queue]. On the leader, a proof goes through these steps:
 //
-//  1. Admission: the node has capacity, and the sender has not sent too many bad proofs (source.go, charge.go,
-//     pace.go).
+//  1. Admission: the node has capacity, and the sender has not sent too many bad proofs (source.go, charge.go).
 //  2. Decoding and verification, in batches. Senders take turns (verify.go).
 //  3. Throttling of agents that the region limits (throttle.go).
 //  4. Analysis of tool calls. Accounts take turns (screen.go, backlog.go, scheduler.go, analyze.go).

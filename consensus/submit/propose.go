@@ -78,7 +78,6 @@ func (q *Queue) isEntryDue(unverified int) bool {
 func (q *Queue) proposeEntries() {
 	replica := q.cfg.Region()
 	for {
-		q.awaitPace()                      // the commit rate limit, if this leader is applying backpressure
 		stamp, err := replica.Stamp(q.ctx) // the leader's timestamp for the entry
 		diskErr := replica.CheckDiskSpace()
 
@@ -277,19 +276,15 @@ func (q *Queue) completeBatch(batch []proofRef, result *fsm.Result, err error, t
 		}
 	}
 
-	pace := q.currentPace()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	for i, p := range batch {
-		// Update the limits on the sender's wasted work, on an agent over its quota, and on the region's commit rate.
+		// Update the limits on the sender's wasted work, and on an agent over its quota.
 		// Do so even if the caller has disconnected, which would otherwise evade them.
 		if err == nil {
 			q.chargeOutcome(p, &Result{Receipt: result.Receipts[i]})
 			q.throttle.observeReceipt(p.sub.envelopes[p.index], &result.Receipts[i])
-			if result.Receipts[i].HasEntry && !result.Receipts[i].Repeated {
-				q.chargePace(p, pace)
-			}
 		}
 
 		if p.sub.abandoned {

@@ -68,9 +68,6 @@ type Config struct {
 	// Permit rejects a proof that a read replica has forwarded if its sender lacks the required role. If it is nil, all
 	// proofs are permitted.
 	Permit func(ctx context.Context, from Sender, raw []byte) *pci.Reject
-	// Pace returns how many ledger entries per second the leader may commit now, or 0 for no limit. Each 4 KiB count as
-	// one more entry. It may be nil.
-	Pace func() float64
 
 	// SealAfterProposal is called on the leader right after it has proposed a proof from [WithWaitingClient], if an
 	// operator registered or invited its agent. It may be nil.
@@ -146,8 +143,6 @@ type Queue struct {
 	proposing       bool // proposeEntries is running
 
 	reserveUses lru.Cache[[32]byte, int] // by a proof's digest; see mayUseReserve
-
-	pausedUntil time.Time // earliest time of the next Raft entry; see pace.go
 
 	forwardQueues map[peer.ID]*forwardQueue // submissions to be forwarded, by target node
 }

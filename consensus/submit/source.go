@@ -130,7 +130,6 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 	}
 
 	now := time.Now()
-	pace := q.currentPace() // the leader's commit rate limit, if it is applying backpressure
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -140,11 +139,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 
 	s := q.getOrCreateSource(name, now)
 	size := totalBytes(raw) + len(document)
-	err := q.checkAdmission(s, len(raw), size, now)
-	if err == nil {
-		err = q.checkPace(s, len(raw), pace)
-	}
-	if err != nil {
+	if err := q.checkAdmission(s, len(raw), size, now); err != nil {
 		q.cfg.Overloaded(len(raw))
 		q.removeSourceIfIdle(s, now)
 		return nil, err

@@ -118,7 +118,8 @@ func (d *diagnosis) describeMissing(missing []string) (detail, advice string) {
 		return detail + " There has been no contact with any other region since " + d.Local.Since + ".",
 			"Check network connectivity in region " + d.Region + ". Then contact the operators of " + regions + "."
 	}
-	return detail, "Contact the operators of " + regions + ", or check the network."
+	return detail, "Contact the operators of " + regions + ", or check the network. If their nodes are up, " +
+		"this region may be committing faster than they can replay: see docs/cluster/production.md#size-a-federation."
 }
 
 func (d *diagnosis) isIsolated() bool { return d.Local != nil && d.Local.Local }

@@ -23,6 +23,7 @@ func TestDiagnose_ReportsDelayedAttestationOnce(t *testing.T) {
 	}{
 		{0, "", "", "", ""},
 		{late - time.Millisecond, "bcd", "", "", ""},
+		{late, "cd", "", "warning not-attested;", "committing faster than they can replay"},
 		{late, "bcd", "", "warning not-attested;", "regions b, c and d"},
 		{stalled - time.Millisecond, "cd", "", "warning not-attested;", "regions c and d"},
 		{stalled, "cd", "", "fault not-attested;", "15 s old"},
@@ -42,7 +43,7 @@ func TestDiagnose_ReportsDelayedAttestationOnce(t *testing.T) {
 		got, text := "", ""
 		for _, found := range status.Diagnose(s, time.Now()) {
 			got += string(found.Severity) + " " + found.Code + ";"
-			text += found.Text + found.Detail
+			text += found.Text + found.Detail + found.Advice
 		}
 		if got != c.want || !strings.Contains(text, c.says) {
 			t.Errorf("%+v: the findings are %q, %q", c, got, text)
