@@ -121,9 +121,10 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	streams := p2p.NewListener(n.host.ID())
 
 	// Each HTTP connection over libp2p is a stream, which stays open as long as the client wants. The limit per peer
-	// must allow for all commands and pages of a login, because they share one peer ID.
+	// must allow for all commands and pages of a login, because they share one peer ID. The total is above the HTTP
+	// server's own limit, which evicts idle connections instead of refusing new ones.
 	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP,
-		p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 64}, streams.Handle).Close)
+		p2p.Limits{ConcurrentMax: 2560, PerPeerMax: 64}, streams.Handle).Close)
 
 	var servers sync.WaitGroup
 	serve := func(run func() error) {

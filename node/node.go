@@ -228,6 +228,8 @@ func (n *Node) startHost() (err error) {
 		Listen:   n.cfg.Listen,
 		Announce: n.cfg.Announce,
 		Version:  n.cfg.Version,
+		IsNode:   func(p peer.ID) bool { return n.access.Role(p) > p2p.Client },
+		Logger:   n.log,
 	})
 	if err != nil {
 		return err

@@ -95,7 +95,7 @@ func (j *joinServer) handleAccessRequest(
 
 	requester := AccessRequester{AccessRequest: request, ID: caller, Introduced: introduced}
 	if len(conns) > 0 {
-		requester.Address = remoteIP(conns[0])
+		requester.Address = ipOf(conns[0].RemoteMultiaddr())
 		requester.Loopback = !hasRemoteConn
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/core/sec"
 	basichost "github.com/libp2p/go-libp2p/p2p/host/basic"
@@ -73,6 +74,11 @@ func assembleHost(
 		return nil, err
 	}
 
+	var store peerstore.Peerstore = peers
+	if split, isSplit := resources.(*splitResources); isSplit {
+		store = nodePeerstore{peers, peers, split.isNode}
+	}
+
 	sockets, err := newUDPSockets(key, resources)
 	if err != nil {
 		return nil, err
@@ -83,7 +89,7 @@ func assembleHost(
 	// stop the dials to all others over UDP or IPv6.
 	options.EventBus = eventbus.NewBus()
 	resolver := newDNSResolver(net.DefaultResolver)
-	conns, err := swarm.NewSwarm(self, peers, options.EventBus, swarm.WithResourceManager(resources),
+	conns, err := swarm.NewSwarm(self, store, options.EventBus, swarm.WithResourceManager(resources),
 		swarm.WithDialTimeout(dialTimeout), swarm.WithMultiaddrResolver(resolver),
 		swarm.WithUDPBlackHoleSuccessCounter(nil), swarm.WithIPv6BlackHoleSuccessCounter(nil))
 	if err != nil {
@@ -125,7 +131,9 @@ func addTransports(conns *swarm.Swarm, key crypto.PrivKey, sockets *quicreuse.Co
 		return err
 	}
 
-	secure, err := upgrader.New([]sec.SecureTransport{withTLS, withNoise}, muxers, nil, resources, nil)
+	// A peer that dials gives up after dialTimeout, so a longer handshake would only hold a connection slot.
+	secure, err := upgrader.New([]sec.SecureTransport{withTLS, withNoise}, muxers, nil, resources, nil,
+		upgrader.WithAcceptTimeout(dialTimeout))
 	if err != nil {
 		return err
 	}
@@ -175,8 +183,12 @@ func newUDPSockets(key crypto.PrivKey, resources network.ResourceManager) (*quic
 		context.AfterFunc(ctx, reserved.Done)
 		return network.WithConnManagementScope(ctx, reserved), nil
 	}
+
+	// Limits by address mean nothing if the address can be forged, so every client must prove it first. That costs one
+	// round trip.
+	always := func(net.Addr) bool { return true }
 	return quicreuse.NewConnManager(quic.StatelessResetKey(resetKey), quic.TokenGeneratorKey(tokenKey),
-		quicreuse.ConnContext(reserve), quicreuse.VerifySourceAddress(resources.VerifySourceAddress))
+		quicreuse.ConnContext(reserve), quicreuse.VerifySourceAddress(always))
 }
 
 // limitServices gives identify and ping the stream limits of libp2p.SetDefaultServiceLimits. That function is in

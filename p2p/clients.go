@@ -8,6 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
+	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/bizra/bizra/internal/periodic"
@@ -72,9 +73,9 @@ func (l *ClientLimiter) Close() error {
 	return nil
 }
 
-// remoteIP returns the remote IP address of a connection, or the zero address.
-func remoteIP(c network.Conn) netip.Addr {
-	ip, _ := manet.ToIP(c.RemoteMultiaddr()) // nil after an error
+// ipOf returns the IP address in a multiaddr, or the zero address.
+func ipOf(m ma.Multiaddr) netip.Addr {
+	ip, _ := manet.ToIP(m) // nil after an error
 	address, _ := netip.AddrFromSlice(ip)
 	return address.Unmap()
 }
@@ -88,7 +89,7 @@ func Subnet(address netip.Addr) (subnet netip.Prefix) {
 	return subnet
 }
 
-func subnetOf(c network.Conn) netip.Prefix { return Subnet(remoteIP(c)) }
+func subnetOf(c network.Conn) netip.Prefix { return Subnet(ipOf(c.RemoteMultiaddr())) }
 
 // closeExcessConns closes connections of clients (agents and people, as opposed to nodes) until both the total and each
 // subnet are within their limits. It runs after each new connection, and returns the delay until the next periodic run.
@@ -126,6 +127,7 @@ func (l *ClientLimiter) closeExcessConns() time.Duration {
 		// the ledger lists it. From then on it keeps its connection, and is only dropped from the list.
 		if l.access.Role(c.RemotePeer()) <= Client {
 			excess--
+			countRefusal(l.host, c.subnet)
 			_ = c.CloseWithError(network.ConnRateLimited)
 		}
 

@@ -59,6 +59,7 @@ func limitsTable() string {
 			"connections unavailable to clients: inbound, per address",
 			fmt.Sprintf("%d, %d", connsReservedForNodes, connsReservedPerSubnet),
 		},
+		{"time for an inbound handshake over TCP", dialTimeout},
 		{"connections guaranteed to clients", clientConnsMin},
 		{"connections from all clients", clientConnsMax},
 		{
@@ -75,6 +76,11 @@ func limitsTable() string {
 			fmt.Sprintf("%d MiB, %d MiB", host.memory/mib, host.memory/8/mib),
 		},
 		{
+			"separate streams and memory of all peers that are not nodes: total; per address",
+			fmt.Sprintf("%d, %d MiB; %d, %d MiB",
+				outsiderStreams, outsiderMemory/mib, outsiderStreamsPerAddress, outsiderMemoryPerAddress/mib),
+		},
+		{
 			"one message: request, response (a protocol may set its own)",
 			fmt.Sprintf("%d KiB, %d KiB", stream.RequestBytesMax>>10, stream.ResponseBytesMax>>10),
 		},
@@ -87,6 +93,7 @@ func limitsTable() string {
 			fmt.Sprintf("%d, %d", stream.ConcurrentMax, stream.PerPeerMax),
 		},
 		{"share of these that each role leaves free for each higher role", fmt.Sprintf("1/%d", reservedShare)},
+		{"share of the clients' streams of a protocol that one address may hold", fmt.Sprintf("1/%d", addressShare)},
 		{"additional streams per protocol reserved for each foreign voter", ForeignStreamsReserved},
 		{"time to read a request, to handle it, to write the response, each", stream.Timeout},
 		{"time until a stream is closed after its peer loses access", stream.RecheckInterval},

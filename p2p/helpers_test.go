@@ -97,8 +97,10 @@ func newHost(t *testing.T, key *pci.PrivateKey, listen ...string) host.Host {
 	if len(listen) == 0 {
 		listen = []string{onTCP}
 	}
-	return newHostWith(t, Config{Key: key, Listen: listen})
+	return newHostWith(t, Config{Key: key, Listen: listen, IsNode: everyPeer})
 }
+
+func everyPeer(peer.ID) bool { return true }
 
 // hostsInMemory returns a function that adds hosts to a new network in memory, for a test in virtual time.
 func hostsInMemory(t *testing.T) func(*pci.PrivateKey) host.Host {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	basichost "github.com/libp2p/go-libp2p/p2p/host/basic"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
@@ -77,6 +79,12 @@ type Config struct {
 	Announce []string        // replaces the interfaces' addresses, behind NAT or a load balancer
 	Version  string          // of the program, for libp2p's identify protocol; "dev" if empty
 
+	// IsNode reports whether a peer is a node. On a host that listens, all other peers share a separate budget of
+	// streams and memory, with limits for each address. It must not block. If it is nil, no peer is a node.
+	IsNode func(peer.ID) bool
+	// Logger gets a warning while the port is under pressure; see [PressureOf]. The default is slog.Default().
+	Logger *slog.Logger
+
 	limits *hostLimits // set by tests
 }
 
@@ -102,7 +110,7 @@ func NewHost(cfg Config) (host.Host, error) {
 			len(announce), AddressesMax)
 	}
 
-	resources, err := newResourceManager(cfg.limits)
+	resources, err := newHostResources(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -161,6 +169,24 @@ func listenOrClose(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
 	return h, nil
 }
 
+// newHostResources returns the resource manager for a host. Only one that listens has a budget for outsiders, because
+// any other host chooses its peers.
+func newHostResources(cfg Config) (network.ResourceManager, error) {
+	resources, err := newResourceManager(cfg.limits)
+	if err != nil || len(cfg.Listen) == 0 {
+		return resources, err
+	}
+
+	if cfg.IsNode == nil {
+		cfg.IsNode = func(peer.ID) bool { return false }
+	}
+	split, err := newSplitResources(resources, cfg.IsNode, cmp.Or(cfg.Logger, slog.Default()))
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("host: resource limits: %w", err), resources.Close())
+	}
+	return split, nil
+}
+
 // NewResources returns the resource manager of [NewHost], for a host on another network. The caller must close it.
 func NewResources() (network.ResourceManager, error) { return newResourceManager(defaultHostLimits()) }
 
@@ -206,13 +232,9 @@ func newResourceManager(limits *hostLimits) (network.ResourceManager, error) {
 		StreamsOutbound: limit(limits.conns),
 	}
 
-	// A stream is transient until its protocol is negotiated. libp2p's default allows fewer transient streams than one
-	// peer may open, so a peer that never negotiates could lock out all others.
-	transient := rcmgr.ResourceLimits{
-		Streams:         total.Streams,
-		StreamsInbound:  total.StreamsInbound,
-		StreamsOutbound: total.StreamsOutbound,
-	}
+	// A connection is transient during its handshake, and a stream until its protocol is negotiated. By default, libp2p
+	// allows fewer of them than one address may open, so an address that stalls could lock out all others.
+	transient := total
 
 	concrete := rcmgr.PartialLimitConfig{
 		System:            total,

@@ -157,7 +157,9 @@ func TestHost_LimitsStreams(t *testing.T) {
 
 	limits := defaultHostLimits()
 	limits.streamsPerPeer = 16
-	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Listen: []string{onTCP}, limits: limits})
+	server := newHostWith(t, Config{
+		Key: fsmtest.Key("server"), Listen: []string{onTCP}, IsNode: everyPeer, limits: limits,
+	})
 	client := newHost(t, fsmtest.Key("client"))
 	const inboundMax = 16 / 2                                                                // for one protocol and peer
 	server.SetStreamHandler("/test", func(s network.Stream) { _, _ = s.Write([]byte("x")) }) // and it stays open

@@ -99,8 +99,9 @@ func TestJoinServer_RequiresIntroduction(t *testing.T) {
 func TestJoinServer_IntroducedPeerHasClientRate(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	runWithVoter(t, fed, func(t *testing.T, voter host.Host, dial func(string) host.Host) {
+		const requests = 64
 		countResponses := func(h host.Host, known Known) (count int) {
-			for range joinSubnetBurst {
+			for range requests {
 				if _, err := RequestAccess(t.Context(), h, voter.ID(), AccessRequest{Known: known}); err == nil {
 					count++
 				}
@@ -108,8 +109,8 @@ func TestJoinServer_IntroducedPeerHasClientRate(t *testing.T) {
 			return count
 		}
 
-		if got := countResponses(dial("container"), KnownFrom(fed.Document, "a")); got != joinSubnetBurst {
-			t.Errorf("an introduced stranger got %d responses, want %d", got, joinSubnetBurst)
+		if got := countResponses(dial("container"), KnownFrom(fed.Document, "a")); got != requests {
+			t.Errorf("an introduced stranger got %d responses, want %d", got, requests)
 		}
 		if got, want := countResponses(dial("stranger"), nil), (&joinServer{}).limits().PerPeerBurst; got != want {
 			t.Errorf("another stranger got %d responses, want %d", got, want)
@@ -131,9 +132,9 @@ func TestJoinServer_ServesInviteesDuringFlood(t *testing.T) {
 		}
 
 		refused := 0
-		for i := range 2 * unauthorizedConnsMax {
+		for i := range 4 * unauthorizedConnsMax {
 			h := dial(fmt.Sprint("flood-", i))
-			for range 4 {
+			for range 8 {
 				if _, err := RequestAccess(t.Context(), h, voter.ID(), AccessRequest{}); errors.Is(err, ErrBusy) {
 					refused++
 				}
@@ -220,7 +221,7 @@ func TestJoinServer_BoundsResponse(t *testing.T) {
 }
 
 func TestJoinServer_ExemptsReplicasFromSharedRate(t *testing.T) {
-	const callers = 200
+	const callers = 3 * joinTotalBurst / 2
 	for _, inLedger := range []error{nil, ErrUnauthorized} {
 		synctest.Test(t, func(t *testing.T) {
 			fed, addHost := fsmtest.New(1, 1), hostsInMemory(t)

@@ -219,9 +219,18 @@ func (srv *Server) acceptStream(s network.Stream) (ctx context.Context, done fun
 	ctx, done, ok = srv.admitStream(from, s)
 	if !ok {
 		srv.incrementStat(&srv.stats.Busy)
-		_ = s.ResetWithError(network.StreamRateLimited)
+		srv.resetAsBusy(s)
 	}
 	return ctx, done, ok
+}
+
+// resetAsBusy resets a stream that exceeds a limit. Between nodes that is ordinary backpressure, so only the streams of
+// other peers count toward the port's [Pressure].
+func (srv *Server) resetAsBusy(s network.Stream) {
+	if srv.access.Role(s.Conn().RemotePeer()) <= Client {
+		countRefusal(srv.host, subnetOf(s.Conn()))
+	}
+	_ = s.ResetWithError(network.StreamRateLimited)
 }
 
 // recoverPanic logs a handler's panic and resets its stream, so that the node keeps running. It must be deferred.
@@ -268,7 +277,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	var displaced network.Stream
 	defer func() {
 		if displaced != nil {
-			_ = displaced.ResetWithError(network.StreamRateLimited)
+			srv.resetAsBusy(displaced)
 		}
 	}()
 
@@ -281,7 +290,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	// Some roles have a few streams reserved for each peer. All other streams share one limit.
 	from.isReserved = srv.reservedStreams[id] < srv.reservedStreamsFor(from.role)
 	isFull := !from.isReserved && srv.sharedStreams >= srv.sharedStreamLimit(from.role)
-	mayDisplace := from.role == Unauthorized && len(srv.displaceable) > 0
+	mayDisplace := from.role <= Client && len(srv.displaceable) > 0
 	if srv.closed || (isFull && !mayDisplace) || !srv.hasRoom(from) {
 		return nil, nil, false
 	}
@@ -289,8 +298,8 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 		return nil, nil, false
 	}
 
-	// Anybody can fill the limit with streams that never send a request. So a new stream of an unauthorized peer
-	// displaces the oldest of those.
+	// Anybody can fill the limit with streams that never send a request. So a new stream of an unauthorized peer or a
+	// client displaces the oldest of those.
 	if isFull {
 		displaced = srv.displaceable[0]
 		srv.displaceable = slices.Delete(srv.displaceable, 0, 1)
@@ -337,6 +346,9 @@ func (srv *Server) limitFactor(from streamOpener) int {
 	return 1
 }
 
+// addressShare is the part of the clients' streams that one address may hold: 1/8.
+const addressShare = 8
+
 // hasRoom reports whether the limits per peer, per address and per region allow one more stream. The caller must hold
 // mu.
 func (srv *Server) hasRoom(from streamOpener) bool {
@@ -344,9 +356,9 @@ func (srv *Server) hasRoom(from streamOpener) bool {
 		return false
 	}
 
-	// A client may have many keys, so limit its address too. The share is large, because all workstations of an office
-	// may be behind one NAT.
-	if from.address != "" && srv.streamsByAddr[from.address] >= max(1, srv.sharedStreamLimit(Client)*3/4) {
+	// A client may have many keys, so limit its address too.
+	perAddressMax := max(1, srv.sharedStreamLimit(Client)/addressShare)
+	if from.address != "" && srv.streamsByAddr[from.address] >= perAddressMax {
 		return false
 	}
 

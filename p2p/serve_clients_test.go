@@ -89,8 +89,8 @@ func TestServer_LimitsClientStreamsPerAddress(t *testing.T) {
 		server := serveClients(t, region, singleAddressHost{region.Nodes[0].Host})
 		holdStreams(t, region, clientStreams/streamsPerPeer)
 
-		if open := server.Stats().Open; open != clientStreams*3/4 {
-			t.Errorf("one address holds %d of %d streams, want three quarters", open, clientStreams)
+		if open := server.Stats().Open; open != clientStreams/8 {
+			t.Errorf("one address holds %d of %d streams, want an eighth", open, clientStreams)
 		}
 	})
 }

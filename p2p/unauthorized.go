@@ -28,9 +28,10 @@ const (
 )
 
 // Rate limits for join requests from unauthorized peers. They apply separately to introduced peers and to the others.
+// An invitee sends about three, so the burst admits most of the pods of a Kubernetes node at once.
 const (
 	joinSubnetPerSecond = 16
-	joinSubnetBurst     = 64
+	joinSubnetBurst     = 512
 	joinTotalPerSecond  = 2 * joinSubnetPerSecond
 	joinTotalBurst      = 2 * joinSubnetBurst
 )
@@ -115,6 +116,7 @@ func (l *UnauthorizedLimiter) closeExcessConns() time.Duration {
 	}
 
 	for i := nextToClose(open, l.connsMax); i >= 0; i = nextToClose(open, l.connsMax) {
+		countRefusal(l.host, open[i].subnet)
 		_ = open[i].CloseWithError(network.ConnGated)
 		open = slices.Delete(open, i, i+1)
 	}

@@ -67,6 +67,7 @@ func OpenKey(path string) (*pci.PrivateKey, error) {
 
 // Share starts a provider. The caller must close it.
 func Share(cfg Config) (*Provider, error) {
+	cfg.Host.Logger = cfg.Log
 	h, err := p2p.NewHost(cfg.Host)
 	if err != nil {
 		return nil, err

@@ -68,6 +68,15 @@ func (s *Set) Counters(name, help string, labels ...string) *prometheus.CounterV
 	})
 }
 
+// CounterFunc creates a counter that is computed when it is read.
+func (s *Set) CounterFunc(name, help string, value func() float64) {
+	if s.registry != nil {
+		create(s, name, s.labels, func() prometheus.CounterFunc {
+			return prometheus.NewCounterFunc(prometheus.CounterOpts(s.options(name, help)), value)
+		})
+	}
+}
+
 // Gauge creates a gauge.
 func (s *Set) Gauge(name, help string) prometheus.Gauge {
 	return create(s, name, s.labels, func() prometheus.Gauge {

@@ -102,7 +102,7 @@ func (a *applicant) canStartOffline() bool {
 
 func (a *applicant) run(ctx context.Context) (err error) {
 	// A future voter listens now, so that a port in use is an error before the invitation is spent.
-	cfg := p2p.Config{Key: a.dataDir.NodeKey}
+	cfg := p2p.Config{Key: a.dataDir.NodeKey, Logger: a.Log}
 	if a.Invitation != nil && a.Invitation.Role == grant.Voter {
 		cfg.Listen = a.Listen
 		cfg.Announce = a.Announce

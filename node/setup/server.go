@@ -221,6 +221,7 @@ func (s *server) bootstrap(ctx context.Context) (listen []string, err error) {
 	}
 
 	s.Host.Key = s.dataDir.NodeKey
+	s.Host.Logger = s.Log
 	if s.host, err = s.NewHost(s.Host); err != nil {
 		return nil, err
 	}

@@ -177,6 +177,13 @@ func (d *diagnosis) checkUpkeep() {
 			"The ledger is not affected, but this node cannot list, search or export calls.",
 			"Check the node’s log for the cause, fix it, and restart the node.")
 	}
+	if d.PortPressure != "" {
+		d.add("port-pressure", wire.SeverityWarning, "The peer port of "+d.Node+" is under pressure",
+			"The node keeps refusing connections or streams. The fullest address is "+d.PortPressure+". "+
+				"Either many clients share that address, or it is flooding the port.",
+			"If those are your clients, they retry; spread them over more addresses if this lasts. Otherwise, block "+
+				"the address in your firewall. See docs/cluster/runbooks.md#the-peer-port-is-under-pressure.")
+	}
 	if d.KeywordSearchOnly {
 		d.add("embeddings-fail", wire.SeverityNotice, "The embedding endpoint of "+d.Node+" is failing",
 			"Memory search has fallen back to keyword matching.", "Start the endpoint. Check the node’s log "+

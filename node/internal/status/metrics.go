@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/instrument"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -139,6 +140,9 @@ func (rp *Reporter) RegisterGauges(
 	set.GaugeFunc("node_peers_connected", "Number of connected peers.", func() float64 {
 		return float64(len(rp.Host.Network().Peers()))
 	})
+	set.CounterFunc("node_port_refusals_total",
+		"Total connections, streams and requests refused or evicted at the limits of the peer port.",
+		func() float64 { return float64(p2p.PressureOf(rp.Host).Refusals) })
 	free := func() (region.DiskSpace, error) { return region.FreeSpace(rp.DataDir.Dir) }
 	set.GaugeFunc("disk_free_bytes", "Free bytes on the data directory's file system, or -1 if unknown.",
 		gaugeFunc(free, func(space region.DiskSpace) int64 { return space.Bytes }))

@@ -172,6 +172,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.Ready = status.ReasonCode == ""
 	status.ReloadFailed = rp.ReloadFailed.Load()
 	status.IndexFailed = rp.IndexFailed.Load()
+	status.PortPressure = p2p.PressureOf(rp.Host).Fullest
 	status.KeywordSearchOnly = rp.KeywordSearchOnly()
 	status.Expiries = rp.listExpiries()
 

@@ -46,7 +46,8 @@ type Node struct {
 func New(t testing.TB, voters, replicas int) *Region {
 	t.Helper()
 	return newRegion(t, voters, replicas, func(key *pci.PrivateKey) (host.Host, error) {
-		return p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+		isNode := func(peer.ID) bool { return true }
+		return p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, IsNode: isNode})
 	})
 }
 
