@@ -4,15 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/sec"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+	"github.com/quic-go/quic-go"
 
 	"github.com/bizra/bizra/pci"
 )
@@ -90,6 +94,23 @@ func causeOfDialError(err error) error {
 		return ErrWrongPeer
 	}
 	return nil
+}
+
+// IsCrowded reports whether a dial or a request may have failed because the peer is at a limit, so that a client should
+// retry it soon. A peer closes an excess connection before the handshake, when it cannot give a reason. Unlike
+// [ErrBusy], this does not prove that the peer has ignored the request.
+func IsCrowded(err error) bool {
+	if quicErr, ok := errors.AsType[*quic.TransportError](err); ok && quicErr.ErrorCode == quic.ConnectionRefused {
+		return true
+	}
+
+	causes := []error{
+		ErrBusy,
+		io.EOF, syscall.ECONNRESET, syscall.EPIPE, // closed before the handshake
+		network.ErrReset, swarm.ErrConnClosed, network.ErrNoConn, // evicted after it
+		swarm.ErrDialBackoff,
+	}
+	return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
 }
 
 // clearDialBackoff resets libp2p's dial backoff for a peer. That backoff grows to minutes, and the callers have their

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
@@ -22,7 +23,9 @@ func NewHTTPTransport(h host.Host) *http.Transport {
 		if err != nil {
 			return nil, err
 		}
-		return DialConn(ctx, h, id, ProtocolHTTP)
+
+		// The client has its own schedule of retries, which libp2p's dial backoff would outlast.
+		return DialConn(network.WithForceDirectDial(ctx, "no backoff"), h, id, ProtocolHTTP)
 	}
 	return &http.Transport{DialContext: dial, IdleConnTimeout: httpIdleMax, MaxIdleConnsPerHost: 2}
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
@@ -24,7 +26,8 @@ const dialTimeout = 10 * time.Second
 
 // Dial returns a client for the nodes at the given multiaddrs, for callers without a [Profile]. It trusts these nodes
 // whether or not they are voters. It overrides cfg.URLs and cfg.HTTPClient, and fails immediately if no node responds
-// or the node rejects the key. Connections stay open for the life of the process.
+// or the node rejects the key. It waits up to a minute for a node that is crowded. Connections stay open for the life
+// of the process.
 func Dial(
 	ctx context.Context, key *pci.PrivateKey, version string, multiaddrs []string, cfg client.Config,
 ) (_ *client.Client, err error) {
@@ -53,37 +56,50 @@ func Dial(
 	}
 	cfg.Name = strings.Join(peers, ", ")
 
-	first := slices.IndexFunc(nodes, func(to peer.AddrInfo) bool {
-		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	first, err := retryWhileCrowded(ctx, joinTimeout, func(ctx context.Context) (int, error) {
+		return findRespondingNode(ctx, h, nodes, cfg)
+	})
+	switch {
+	case first < 0:
+		return nil, fmt.Errorf("no node is responding at %s: check that a node with this peer ID is running there (%w)",
+			strings.Join(multiaddrs, ", "), err)
+	case errors.Is(err, p2p.ErrCallRefused):
+		return nil, fmt.Errorf("the node does not accept this key over libp2p: "+
+			"run `bizra login`, or pass a registered agent's key with --key (%w)", err)
+	case err != nil:
+		return nil, err
+	}
+
+	cfg.URLs = slices.Concat(cfg.URLs[first:], cfg.URLs[:first])
+	return client.New(cfg)
+}
+
+// findRespondingNode returns the index of the first node that accepts a connection, or -1. One request without retries
+// then shows whether that node accepts the host's key. cfg has a URL for each node.
+func findRespondingNode(
+	ctx context.Context, h host.Host, nodes []peer.AddrInfo, cfg client.Config,
+) (index int, err error) {
+	index = slices.IndexFunc(nodes, func(to peer.AddrInfo) bool {
+		ctx, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), dialTimeout)
 		defer cancel()
 		err = h.Connect(ctx, to)
 		return err == nil
 	})
-	if first < 0 {
-		return nil, fmt.Errorf("no node is responding at %s: check that a node with this peer ID is running there (%w)",
-			strings.Join(multiaddrs, ", "), err)
+	if index < 0 {
+		return index, err
 	}
 
-	// The node that responded goes first. One request without retries then shows whether it accepts the key.
-	cfg.URLs = slices.Concat(cfg.URLs[first:], cfg.URLs[:first])
-	noRetries := cfg
-	noRetries.RetriesMax = -1
-	probe, err := client.New(noRetries)
+	cfg.URLs = cfg.URLs[index : index+1]
+	cfg.RetriesMax = -1
+	probe, err := client.New(cfg)
 	if err != nil {
-		return nil, err
+		return index, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-
-	if _, err := probe.Status(ctx); errors.Is(err, p2p.ErrCallRefused) {
-		return nil, fmt.Errorf("the node does not accept this key over libp2p: "+
-			"run `bizra login`, or pass a registered agent's key with --key (%w)", err)
-	} else if err != nil {
-		return nil, err
-	}
-
-	return client.New(cfg)
+	_, err = probe.Status(ctx)
+	return index, err
 }
 
 // FindSocket returns the URL of the first Unix socket whose server is running and accepts the current user, or "" if

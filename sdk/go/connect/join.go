@@ -118,19 +118,9 @@ func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Fi
 
 	pin := discover.Pin{Document: inv.Document, History: inv.History}
 	finder := discover.NewPinnedFinder(h, pin, inv.Region, seeds)
-	for deadline := time.Now().Add(joinTimeout); ; {
-		_, err := finder.Voter(ctx)
-		if err == nil {
-			break
-		}
-
-		// Retry only if the voters are busy, as when many pods start at once. Report any other error immediately,
-		// because a user may be waiting.
-		shouldRetry := errors.Is(err, p2p.ErrBusy) && time.Now().Before(deadline)
-		if !shouldRetry || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil {
-			return nil, fmt.Errorf("%w: check that %s/%s is running and that its port is reachable: %w",
-				ErrUnreachable, inv.Federation, inv.Region, err)
-		}
+	if _, err := retryWhileCrowded(ctx, joinTimeout, finder.Voter); err != nil {
+		return nil, fmt.Errorf("%w: check that %s/%s is running and that its port is reachable: %w",
+			ErrUnreachable, inv.Federation, inv.Region, err)
 	}
 
 	if name := finder.Document().Name; name != inv.Federation {

@@ -29,7 +29,7 @@ func newVoterTransport(h host.Host, region string, finder *discover.Finder) *vot
 
 // RoundTrip implements [http.RoundTripper].
 func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	voter, err := t.finder.Voter(request.Context())
+	voter, err := retryWhileCrowded(request.Context(), crowdedAttemptMax, t.finder.Voter)
 	if err != nil {
 		closeBody(request)
 		return nil, &NoVoterError{err}

@@ -42,17 +42,23 @@ type Host struct {
 // New returns a network without hosts. It skips the test on a system that allows no namespaces.
 func New(t testing.TB) *Network {
 	t.Helper()
-	unshare := []string{"--user", "--map-root-user", "--net", "--uts"}
-	probe := exec.Command("unshare", append(unshare, "ip", "link", "add", "lan", "type", "bridge")...) //nolint:gosec // constants
+	requireNamespaces(t)
+
+	n := newNetwork(t)
+	n.Switch.hold(exec.Command("unshare", "--user", "--map-root-user", "--net", "--uts"))
+	n.Switch.Run("ip link add lan type bridge; ip link set lan up")
+	return n
+}
+
+// requireNamespaces skips the test on a system that allows no namespaces.
+func requireNamespaces(t testing.TB) {
+	t.Helper()
+	probe := exec.Command("unshare", "--user", "--map-root-user", "--net", "--uts",
+		"ip", "link", "add", "lan", "type", "bridge")
 	if out, err := probe.CombinedOutput(); err != nil {
 		//nolint:forbidigo // many containers and some distributions forbid user namespaces
 		t.Skipf("this test needs network namespaces, and the programs unshare and ip: %v: %s", err, out)
 	}
-
-	n := newNetwork(t)
-	n.Switch.hold(exec.Command("unshare", unshare...))
-	n.Switch.Run("ip link add lan type bridge; ip link set lan up")
-	return n
 }
 
 // NewInCurrentNamespace returns a network whose switch is the test's own namespace, so that the test reaches the hosts
