@@ -114,7 +114,7 @@ func TestDialer_IgnoresHintsWhileTrustedAddressWorks(t *testing.T) {
 	poison := []string{"/dns4/attacker.example/tcp/1"}
 	for source, addHints := range map[string]func(*dialerRig){
 		"peer exchange": func(r *dialerRig) {
-			r.pm.Learn("", []PeerRecord{{ID: []byte(r.to.ID()), Region: "a", Addresses: poison}})
+			r.pm.Learn(r.to.ID(), []PeerRecord{{ID: []byte(r.to.ID()), Region: "a", Addresses: poison}})
 		},
 		"voter history": func(r *dialerRig) { AddressRecorder(r.from)(r.to.ID(), poison) },
 		"peerstore":     func(r *dialerRig) { r.from.Peerstore().AddAddrs(r.to.ID(), Dialable(poison), peerstore.TempAddrTTL) },
@@ -155,7 +155,7 @@ func TestDialer_FindsMovedPeerByHint(t *testing.T) {
 		r.pm.book.Confirm(id, []string{old})
 		r.from.swarm.Backoff().AddBackoff(id, ma.StringCast(old))
 
-		r.pm.Learn("", []PeerRecord{{ID: []byte(id), Region: "a", Addresses: OwnAddresses(r.to)}})
+		r.pm.Learn(id, []PeerRecord{{ID: []byte(id), Region: "a", Addresses: OwnAddresses(r.to)}})
 		check.Equal(t, r.connect(t), OwnAddresses(r.to)[0])
 
 		// The hint may be a proxy, so it stays a hint unless the peer names it.

@@ -502,7 +502,7 @@ func TestLearn_SkipsReplicasThatWouldBePruned(t *testing.T) {
 				})
 			}
 
-			pm.Learn("", records)
+			pm.Learn(idOf(t, fed.Nodes["a"][0]), records)
 		}
 
 		learnAll()

@@ -88,7 +88,7 @@ func TestJoin_SkipsUnreachablePeers(t *testing.T) {
 			checkGoroutineLeaks(t)
 			fed := fsmtest.New(2, 3)
 			r := newRegion(t, "a", fed, listen)
-			r.peerManagers[0].Learn("", []PeerRecord{
+			r.peerManagers[0].Learn(r.hosts[2].ID(), []PeerRecord{
 				{ID: []byte(r.hosts[1].ID()), Region: "a", Addresses: OwnAddresses(r.hosts[1])},
 			})
 			var silent atomic.Int32

@@ -227,7 +227,7 @@ func (pm *PeerManager) setBootstrap(addresses []string) error {
 
 // Learn stores the addresses in records, which the node from has sent. The records are only hints, so it stores one
 // only if the federation document, the Raft configuration or a ledger confirms that the peer is a node of the region
-// that the record names.
+// that the record names, and if from may speak for that region.
 func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
@@ -249,14 +249,29 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 		}
 
 		// The peer is not a node (a role below Foreign), or not of that region. It may be a new voter.
-		if place := pm.access.Place(id); place.Role < Foreign || !place.IsInRegion(r.Region) {
+		place := pm.access.Place(id)
+		if place.Role < Foreign || !place.IsInRegion(r.Region) {
 			pm.reportUnknownVoter(from, id, &r)
 			continue
 		}
-		if pm.book.Learn(id, r.Addresses) {
+
+		// The record's own region is not enough, because a Byzantine region can list any key as its voter too.
+		if pm.mayNameAddresses(from, place.Region()) && pm.book.Learn(id, r.Addresses) {
 			pm.onNewAddress(id)
 		}
 	}
+}
+
+// mayNameAddresses reports whether this node accepts the addresses of a region's nodes from a peer. A third region
+// could displace the true addresses with false ones, so the peer must belong to that region or to this node's.
+func (pm *PeerManager) mayNameAddresses(from peer.ID, region string) bool {
+	// If the federation document has no addresses, nodes find each other only through the one that --join names.
+	if _, isChosenByOperator := pm.bootstrap[from]; isChosenByOperator {
+		return true
+	}
+
+	sender := pm.access.Place(from)
+	return sender.IsInRegion(region) || sender.IsInRegion(pm.access.Region())
 }
 
 // Close stops serving and dialing, waits for running work and saves the address book. Connections stay open; they

@@ -200,13 +200,13 @@ func TestLearn_IgnoresUnconfirmedPeers(t *testing.T) {
 		"itself":      {ID: []byte(a.ID()), Region: "a", Role: "voter", Addresses: where},
 		"no identity": {ID: []byte("x"), Region: "a", Role: "voter", Addresses: where},
 	} {
-		pm.Learn("", []PeerRecord{r})
+		pm.Learn(a.ID(), []PeerRecord{r})
 		if got := pm.book.Peers(); len(got) != 0 {
 			t.Errorf("%s was remembered", name)
 		}
 	}
 
-	pm.Learn("", []PeerRecord{
+	pm.Learn(a.ID(), []PeerRecord{
 		{ID: []byte(replica), Region: "a", Role: "read-replica", Addresses: where},
 	})
 	if got := pm.book.Peers(); len(got) != 1 {
@@ -250,7 +250,7 @@ func TestPeerManager_BacksOffAfterFailedDials(t *testing.T) {
 		}
 
 		// New addresses are tried at once.
-		pm.Learn("", []PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+		pm.Learn(other, []PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
 		advanceClock(time.Second)
 		if n := len(w.dialTimes(other)); n <= len(dials) {
 			t.Errorf("%d dials after news, want %d", n, len(dials)+1)
@@ -402,7 +402,7 @@ func TestLearn_RequiresMatchingRegion(t *testing.T) {
 
 	other := idOf(t, fed.Nodes["b"][0])
 	learn := func(region string) int {
-		pm.Learn("", []PeerRecord{{ID: []byte(other), Region: region, Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+		pm.Learn(other, []PeerRecord{{ID: []byte(other), Region: region, Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
 		return len(pm.book.Addresses(other))
 	}
 	if n := learn("a"); n != 0 {
@@ -410,6 +410,44 @@ func TestLearn_RequiresMatchingRegion(t *testing.T) {
 	}
 	if n := learn("b"); n != 1 {
 		t.Errorf("%d addresses were learned", n)
+	}
+}
+
+func TestLearn_AcceptsAddressesFromOwnOrVotersRegion(t *testing.T) {
+	fed := fsmtest.New(3, 3)
+	voter := func(region string, i int) peer.ID { return idOf(t, fed.Nodes[region][i]) }
+
+	// Region c also lists the voters of the others as its own.
+	claimed := map[peer.ID]ForeignVoter{voter("a", 1): {Regions: []string{"c"}}, voter("b", 1): {Regions: []string{"c"}}}
+	cfg := AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter { return claimed }}
+
+	for name, c := range map[string]struct {
+		from, about peer.ID
+		region      string // in the record
+		isJoined    bool   // --join names the sender
+		want        int
+	}{
+		"this region about itself":             {from: voter("a", 2), about: voter("a", 1), region: "a", want: 1},
+		"this region about another":            {from: voter("a", 2), about: voter("b", 1), region: "b", want: 1},
+		"another region about itself":          {from: voter("b", 2), about: voter("b", 1), region: "b", want: 1},
+		"another region about this one":        {from: voter("c", 2), about: voter("a", 1), region: "a"},
+		"another region about a third":         {from: voter("c", 2), about: voter("b", 1), region: "b"},
+		"a region that claims this voter":      {from: voter("c", 2), about: voter("a", 1), region: "c"},
+		"a region that claims a third's":       {from: voter("c", 2), about: voter("b", 1), region: "c"},
+		"a stranger":                           {from: idOf(t, fsmtest.Key("x")), about: voter("b", 1), region: "b"},
+		"the node that the operator has named": {from: voter("c", 2), about: voter("b", 1), region: "b", isJoined: true, want: 1},
+	} {
+		access := newAccessWith(t, cfg, fed.Document)
+		pm := newPeerManager(access, PeerManagerConfig{Logger: discardLogger()}, newFakeNetwork(voter("a", 0)))
+		if c.isJoined {
+			check.NoError(t, pm.setBootstrap([]string{"/ip4/10.0.0.9/tcp/1/p2p/" + c.from.String()}))
+		}
+
+		pm.Learn(c.from, []PeerRecord{{ID: []byte(c.about), Region: c.region, Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+		if got := len(pm.book.Addresses(c.about)); got != c.want {
+			t.Errorf("%s: stored %d addresses, want %d", name, got, c.want)
+		}
+		pm.cancel()
 	}
 }
 
