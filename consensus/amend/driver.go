@@ -20,9 +20,12 @@ import (
 )
 
 const (
-	// IdleInterval is the time between two calls of [Driver.Poll] while the document is not being changed.
+	// IdleInterval is the time between two calls of [Driver.Poll] on a node that does not lead, and after a failure.
 	IdleInterval = 3 * time.Second
-	busyInterval = 500 * time.Millisecond
+	// A leader polls every watchInterval, and every busyInterval while the document is being changed. A region gets no
+	// certificate from the moment the others adopt a document until it has followed, so both must be short.
+	watchInterval = time.Second
+	busyInterval  = 250 * time.Millisecond
 	// The timeout of round r is r × roundTimeout, so that rounds eventually become long enough for a slow network.
 	roundTimeout          = 10 * time.Second
 	roundTimeoutFactorMax = 12
@@ -106,7 +109,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	if changing := !mayVote || d.round > 0; changing && d.EndedBy() == 0 {
 		return busyInterval
 	}
-	return IdleInterval
+	return watchInterval
 }
 
 // proveKept returns the consistency proof between keeps, the entries that the recovered region origin keeps, and this

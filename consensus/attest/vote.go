@@ -449,6 +449,9 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 
 	switch {
 	case res.Accepted():
+	case origin.awaitsHandover:
+		// maybeVote waits for the handover. It ends sooner than RetryMillis, so vote again right then.
+		origin.voteProposal = proposal{}
 	case res.Refusal == attestation.RefusedNotBootstrapped:
 		// The first leader of a new region can vote just before it commits the region's first entry. Retry at the next
 		// tick, because RetryMillis would delay the origin's certificate until its status reports a problem.

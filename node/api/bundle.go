@@ -28,7 +28,8 @@ func (s *Server) addCallEvidence(r *http.Request, state view, bundle draftBundle
 	}
 
 	if recorded.IsCall() {
-		doc, err := state.Document()
+		// Just after a policy change, the certificate still references the previous document.
+		doc, err := state.DocumentAt(bundle.size - 1)
 		if err != nil {
 			return false, err
 		}
@@ -148,8 +149,9 @@ func (v view) bundleUnderCheckpoint(
 		return draftBundle{}, err
 	}
 
-	// A verifier with the active federation document would reject a certificate under an earlier one.
-	if doc, err := v.Document(); err != nil || unsigned.Document < doc.Version {
+	// A verifier with the active federation document accepts a certificate under an earlier one only if that has the same
+	// keys.
+	if doc, err := v.Document(); err != nil || unsigned.Document < doc.KeysSince() {
 		return draftBundle{}, cmp.Or(err, errNotAttested)
 	}
 

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -80,6 +81,37 @@ func TestBundle_IncludesApprovalAndResult(t *testing.T) {
 		time.AfterFunc(3*time.Second, func() { f.updateAndNotify(func() { certify(r) }) })
 		expect(path+"?wait=attested", "standing ada; failed")
 	})
+}
+
+// If the quorum is lost just after a change, no certificate references the new document for the whole outage.
+func TestBundle_SurvivesPolicyChangeButNotKeyChange(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited), "a")
+	called := r.Call(r.Enroll("bot", "shop"), "lookup")
+	certify(r)
+	first := r.Document()
+
+	s, _ := newServer(t, &fakeBackend{region: r}, api.Config{Open: true})
+	paths := []string{fmt.Sprintf("/v1/proofs/%d/bundle", called.Index), "/v1/sessions/" + called.Session + "/bundle"}
+
+	for range 2 {
+		r.Adopt(func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner++ })
+		for _, path := range paths {
+			body := doRequest(s, http.MethodGet, path, "").Body.Bytes()
+			check.NoError(t, certificate.VerifyBundle(body, first).Err())
+			check.NoError(t, certificate.VerifyBundle(body, r.Document()).Err())
+
+			// A verifier needs the call's constitution to repeat the analysis.
+			bundle := check.Must(certificate.ParseBundle(body))
+			check.Equal(t, bundle.Documents, []entry.Adoption{{Version: first.Version, Document: first.Canonical()}})
+		}
+	}
+
+	r.AdoptNewKeys("b")
+	check.Equal(t, doRequest(s, http.MethodGet, paths[0], "").Code, http.StatusConflict)
+
+	certify(r)
+	body := doRequest(s, http.MethodGet, paths[0], "").Body.Bytes()
+	check.NoError(t, certificate.VerifyBundle(body, r.Document()).Err())
 }
 
 func TestSessionBundle_NeverProvesEarlierStep(t *testing.T) {
