@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/p2p"
@@ -16,7 +18,7 @@ func linkFaults() map[string]kind {
 			what:       "packet loss",
 			rate:       0.05,
 			everywhere: true,
-			begin:      impairLinks(losePackets),
+			begin:      beginLoss,
 		},
 		"delay": {
 			what:       "network delay",
@@ -71,6 +73,22 @@ func impairLinks(
 
 		return nil
 	}
+}
+
+// beginLoss loses packets. A write draws the delay of all its retransmissions at once, which can be longer than the
+// fault. So the end of the fault delivers what is still delayed.
+func beginLoss(f *Fault, w *testbed) error {
+	f.end = func() error {
+		w.Impair(f.key(), nil) // first, so that no further write is delayed
+
+		isAffected := func(id peer.ID) bool {
+			n := w.Node(id)
+			return n != nil && slices.Contains(f.regions, n.Region)
+		}
+		w.Net.Retransmit(func(from, to peer.ID) bool { return isAffected(from) || isAffected(to) })
+		return nil
+	}
+	return impairLinks(losePackets)(f, w)
 }
 
 // retransmitMin is the shortest time after which TCP and QUIC retransmit a packet without hints from later packets.

@@ -172,6 +172,19 @@ func (n *Network) Impair(f func(from, to peer.ID, proto protocol.ID, latency tim
 	n.impairment.Store(&f)
 }
 
+// Retransmit ends the extra delay of all data that is under way on the links for which the function returns true. That
+// data arrives one latency from now at the latest.
+func (n *Network) Retransmit(onLink func(from, to peer.ID) bool) {
+	for _, c := range n.connections() {
+		if !onLink(c.far.host.id, c.host.id) {
+			continue
+		}
+		for _, s := range c.openStreams() {
+			s.in.retransmit()
+		}
+	}
+}
+
 func (n *Network) impairmentOf(p *pipe) Impairment {
 	if f := n.impairment.Load(); f != nil && *f != nil {
 		return (*f)(p.conn.host.id, p.conn.far.host.id, p.proto, p.conn.latency)

@@ -313,6 +313,20 @@ func (p *pipe) send(b []byte) {
 	}
 }
 
+// retransmit makes all queued data arrive no later than a write without impairment would.
+func (p *pipe) retransmit() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	latest := p.arrivalTime(0)
+	for i := range p.segments {
+		if p.segments[i].at.After(latest) {
+			p.segments[i].at = latest
+		}
+	}
+	p.changed.Broadcast()
+}
+
 // arrivalTime returns when something written now arrives.
 func (p *pipe) arrivalTime(delay time.Duration) time.Time {
 	return p.conn.host.net.scheduler.roundUp(time.Now().Add(p.conn.latency+delay), tick)

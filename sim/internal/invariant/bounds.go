@@ -11,6 +11,7 @@ const (
 	heapSlackBytes     = 128 << 20 // for pools and garbage
 	entryBytesMax      = 8 << 10   // per ledger entry and node that holds it, with indices and trees
 	certificateBytes   = 2 << 10   // per certificate and node, in GossipSub's caches
+	raftBufferBytes    = 2 << 20   // per follower: up to four streams, with 256 KiB at each end
 	goroutineGrowthMax = 0.5
 	goroutineSlack     = 2000
 )
@@ -36,6 +37,7 @@ type resourceUsage struct {
 
 	certificates int64  // that have formed so far
 	collections  uint32 // garbage collections so far
+	followers    int64  // voters that do not lead, in all regions
 }
 
 // audit takes the baseline at the first call and compares with it later.
@@ -56,10 +58,11 @@ func (b *bounds) audit() error {
 	audited := b.auditor.world
 
 	allowed := heapBytesAllowed(*baseline, now, int64(len(audited.Regions())), int64(len(audited.All())))
+
+	// That number includes garbage, and the last collection may have run during a burst, such as the catch-up after a
+	// partition. A new one takes seconds in a large world, so force it only if the last one cannot clear the run.
 	if now.heapBytes > allowed {
-		// That number includes garbage. A collection takes seconds in a large world, so force one only if there has
-		// been none since the baseline.
-		if now.collections == baseline.collections {
+		if now.collections == baseline.collections || b.liveHeap() > allowed {
 			runtime.GC()
 		}
 		now.heapBytes = b.liveHeap()
@@ -85,6 +88,9 @@ func (b *bounds) audit() error {
 func heapBytesAllowed(baseline, now resourceUsage, regions, nodes int64) int64 {
 	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
 	allowed += (now.entries - baseline.entries) * entryBytesMax
+
+	// A leader opens most of its streams only under load or after a fault, and so after the baseline.
+	allowed += now.followers * raftBufferBytes
 
 	// Each region may have one more certificate, which formed before the baseline and arrived after it.
 	cached := min(regions+now.certificates-baseline.certificates, regions*CertificatesCached)
@@ -112,8 +118,10 @@ func (b *bounds) measureWorld() resourceUsage {
 	for _, region := range w.Regions() {
 		holders := len(w.Nodes(region)) + (len(w.Regions())-1)*w.Config.Voters
 		if w.SharesLedgers() {
-			holders = w.Config.Voters + 2 // the mirrors share one state, and the read replicas another
+			// The read replicas share one state, and the mirrors one on each side of a partition.
+			holders = w.Config.Voters + 3
 		}
+		s.followers += int64(w.Config.Voters - 1)
 		s.entries += int64(holders) * b.auditor.LedgerSize(region)
 	}
 
@@ -137,6 +145,7 @@ func ShareBounds(auditors []*Auditor) {
 			s := a.bounds.measureWorld()
 			s.entries += all.entries
 			s.certificates += all.certificates
+			s.followers += all.followers
 			s.queueBytes = max(s.queueBytes, all.queueBytes)
 			all = s
 		}

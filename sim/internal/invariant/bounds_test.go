@@ -27,3 +27,13 @@ func TestHeapBytesAllowed_GrowsUntilCertificateCachesAreFull(t *testing.T) {
 		}
 	}
 }
+
+func TestHeapBytesAllowed_IncludesRaftBuffers(t *testing.T) {
+	alone := heapBytesAllowed(resourceUsage{}, resourceUsage{}, 13, 130)
+	withFollowers := heapBytesAllowed(resourceUsage{}, resourceUsage{followers: 13 * 4}, 13, 130)
+
+	// A heap profile of split-brain with these voters shows 70 MiB of buffers.
+	if added := withFollowers - alone; added < 70<<20 || added > 2*70<<20 {
+		t.Errorf("52 followers add %d MiB, want between 70 and 140", added>>20)
+	}
+}
