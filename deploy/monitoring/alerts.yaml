@@ -124,6 +124,18 @@ groups:
           summary: "Agents are submitting more proofs than region {{ $labels.region }} can commit; it is rejecting {{ $value | humanize }} per second."
           runbook: docs/cluster/runbooks.md#a-region-is-overloaded
 
+      - alert: BizraPortRefusals
+        # A flood with pauses never keeps the finding port-pressure for ten minutes. One start of 200 agents behind one
+        # address causes far fewer refusals than this.
+        expr: |
+          increase(bizra_node_port_refusals_total[1h]) > 10000
+          unless on (region) last_over_time(ALERTS{alertname="BizraWarning", alertstate="firing", code="port-pressure"}[1h])
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The peer port of node {{ $labels.instance }} has refused {{ $value | humanize }} connections or streams in the last hour."
+          runbook: docs/cluster/runbooks.md#the-peer-port-is-under-pressure
+
       - alert: BizraSnapshotFailed
         expr: increase(bizra_raft_snapshots_total{result="failed"}[1h]) > 0
         labels: {severity: warning}

@@ -93,6 +93,20 @@ tests:
           - {labels: '{alertname="BizraWarning", region="eu", code="unconfirmed"}', value: 1}
           - {labels: '{alertname="BizraNotice", region="eu", code="expires"}', value: 1}
 
+  - name: a steady flood, a flood with pauses, and one crowd of agents
+    interval: 1m
+    input_series:
+      - {series: 'bizra_node_port_refusals_total{region="eu", instance="eu-1:8420"}', values: '0+20000x30'}
+      - {series: 'bizra_finding{region="eu", instance="eu-1:8420", code="port-pressure", severity="warning"}', values: '1x30'}
+      - {series: 'bizra_node_port_refusals_total{region="us", instance="us-1:8420"}', values: '0x4 20000x9 40000x9 60000x9'}
+      - {series: 'bizra_node_port_refusals_total{region="ap", instance="ap-1:8420"}', values: '0x4 2000x25'}
+    promql_expr_test:
+      - expr: group by (alertname, region, instance, code) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="BizraWarning", region="eu", code="port-pressure"}', value: 1}
+          - {labels: '{alertname="BizraPortRefusals", region="us", instance="us-1:8420"}', value: 1}
+
   - name: a node is down, then the whole region, and then its targets are gone
     interval: 1m
     input_series:
