@@ -229,12 +229,12 @@ func (pm *PeerManager) setBootstrap(addresses []string) error {
 // only if the federation document, the Raft configuration or a ledger confirms that the peer is a node of the region
 // that the record names, and if from may speak for that region.
 func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
-	for _, r := range records[:min(len(records), JoinPeersMax)] {
-		id, err := peer.IDFromBytes(r.ID)
+	for _, record := range records[:min(len(records), JoinPeersMax)] {
+		id, err := peer.IDFromBytes(record.ID)
 		if err != nil || id == pm.network.self() {
 			continue
 		}
-		if r.Role == ReadReplica.String() && r.Region == pm.access.Region() {
+		if record.Role == ReadReplica.String() && record.Region == pm.access.Region() {
 			// Skip the ledger lookup for a read replica that this node would not keep anyway.
 			if pm.wouldPruneReplica(id) {
 				continue
@@ -250,13 +250,13 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 
 		// The peer is not a node (a role below Foreign), or not of that region. It may be a new voter.
 		place := pm.access.Place(id)
-		if place.Role < Foreign || !place.IsInRegion(r.Region) {
-			pm.reportUnknownVoter(from, id, &r)
+		if place.Role < Foreign || !place.IsInRegion(record.Region) {
+			pm.reportUnknownVoter(from, id, &record)
 			continue
 		}
 
-		// The record's own region is not enough, because a Byzantine region can list any key as its voter too.
-		if pm.mayNameAddresses(from, place.Region()) && pm.book.Learn(id, r.Addresses) {
+		// Use the peer's first region instead of the record's, because a Byzantine region can list any key too.
+		if pm.mayNameAddresses(from, place.Region()) && pm.book.Learn(id, record.Addresses) {
 			pm.onNewAddress(id)
 		}
 	}

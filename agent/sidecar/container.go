@@ -16,8 +16,9 @@ import (
 // envOutbox names the directory for a container's key and records.
 const envOutbox = connect.OutboxEnv
 
-// joinTimeout is well below the 30 seconds for which an SDK waits for a response.
-const joinTimeout = 15 * time.Second
+// startTimeout is for joining and fetching the first rules together, because either can be slow when many containers
+// start at once. An SDK waits 30 seconds for a response.
+const startTimeout = 25 * time.Second
 
 // takeInvitation returns $BIZRA_INVITATION. If that is an invitation code, it replaces the variable with a placeholder,
 // so that child processes do not inherit the secret.
@@ -45,7 +46,7 @@ func newContainer(value string) (*container, error) {
 
 // join joins the region, and returns the container's agent and its home. The caller must close the agent.
 func (c *container) join(ctx context.Context) (*connect.Instance, *homedir.Home, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	const failFast = false // a single voter's report of a revocation must not stop the outbox

@@ -25,7 +25,9 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/autostart"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
@@ -33,7 +35,9 @@ import (
 
 const (
 	flushTimeout = 20 * time.Second // what is left then stays in the outbox for the next process
-	rulesTimeout = 5 * time.Second  // for a call that arrives before the first contact with the region
+	rulesTimeout = 5 * time.Second  // for a container's first call, if it has the rules of an earlier process
+
+	rulesRetryPause = 500 * time.Millisecond
 )
 
 var errNotSetUp = errors.New("bizra is not set up")
@@ -257,10 +261,11 @@ func (s *Sidecar) signingAgent(claimed string) string {
 // Before is [govern.Governor.Before].
 func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	own := *c
+	startDeadline := time.Now().Add(startTimeout)
 	err := s.awaitHome()
 	if err == nil {
 		own.Agent = s.signingAgent(c.Agent)
-		err = s.prepareAgent(ctx, own.Agent)
+		err = s.prepareAgent(ctx, own.Agent, startDeadline)
 	}
 	if err != nil {
 		return govern.Decision{
@@ -301,22 +306,38 @@ func isOutage(err error) bool {
 }
 
 // prepareAgent ensures that an agent's calls can be evaluated and recorded. In a user's home, the agent needs a key and
-// room in the outbox. A container needs its rules.
-func (s *Sidecar) prepareAgent(ctx context.Context, agent string) error {
+// room in the outbox. A container needs its rules, and waits for its first ones until deadline.
+func (s *Sidecar) prepareAgent(ctx context.Context, agent string, deadline time.Time) error {
 	if s.agent == nil {
 		return cmp.Or(s.home.AddAgent(agent), s.home.Outbox().CheckRoomFor(agent))
 	}
 
 	// A container has one agent, which has its key, and the whole outbox.
 	if !s.hasRules.Load() {
-		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
-		defer cancel()
-		if err := s.home.AwaitRules(ctx); err != nil {
+		if err := s.awaitRules(ctx, deadline); err != nil {
 			return fmt.Errorf("no rules have been loaded yet: %w", s.simplifyError(err))
 		}
 		s.hasRules.Store(true)
 	}
 	return nil
+}
+
+// awaitRules fetches a container's rules. Without earlier ones it can evaluate no call, so it retries a crowded or slow
+// region until deadline.
+func (s *Sidecar) awaitRules(ctx context.Context, deadline time.Time) error {
+	if !s.home.LastRefresh().IsZero() {
+		deadline = time.Now().Add(rulesTimeout)
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+
+	for {
+		err := s.home.AwaitRules(ctx)
+		mayPass := p2p.IsCrowded(err) || errors.Is(err, context.DeadlineExceeded)
+		if !mayPass || periodic.Sleep(ctx, periodic.Vary(rulesRetryPause)) != nil {
+			return err
+		}
+	}
 }
 
 // After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has

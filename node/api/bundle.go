@@ -149,8 +149,7 @@ func (v view) bundleUnderCheckpoint(
 		return draftBundle{}, err
 	}
 
-	// A verifier with the active federation document accepts a certificate under an earlier one only if that has the same
-	// keys.
+	// A verifier with the active federation document would reject a certificate under earlier keys.
 	if doc, err := v.Document(); err != nil || unsigned.Document < doc.KeysSince() {
 		return draftBundle{}, cmp.Or(err, errNotAttested)
 	}

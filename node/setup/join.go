@@ -20,10 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-const (
-	resumePause = 5 * time.Second
-	stallMax    = 15 * time.Second // how long a first attempt is repeated after timeouts
-)
+const resumePause = 5 * time.Second
 
 // JoinConfig configures [Join].
 type JoinConfig struct {
@@ -209,7 +206,6 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	}
 
 	resumes := a.keepKey && !a.hasDataDir()
-	began := time.Now()
 	for {
 		admission, err := connect.Redeem(ctx, a.host, a.Invitation, who)
 		undecided := errors.Is(err, connect.ErrUndecided)
@@ -219,10 +215,7 @@ func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 		}
 
 		mayPass := undecided || errors.Is(err, connect.ErrUnreachable)
-
-		// A busy machine can miss the few seconds that one dial has.
-		mayBeStalled := errors.Is(err, context.DeadlineExceeded) && time.Since(began) < stallMax
-		if !mayPass || (!resumes && !mayBeStalled) {
+		if !mayPass || !resumes {
 			return admission, err
 		}
 

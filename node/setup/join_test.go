@@ -84,7 +84,7 @@ func (h stalledHost) Connect(ctx context.Context, to peer.AddrInfo) error {
 }
 
 func TestJoin_OutlastsShortStallOfVoter(t *testing.T) {
-	for stall, want := range map[time.Duration]error{stallMax / 2: nil, 2 * stallMax: connect.ErrUnreachable} {
+	for stall, want := range map[time.Duration]error{10 * time.Second: nil, 30 * time.Second: connect.ErrUnreachable} {
 		inWorld(t, func(t *testing.T, w *world) {
 			operator, invitation := w.bootstrapFederation(1)
 			invitation.Role = grant.ReadReplica

@@ -56,7 +56,7 @@ func Dial(
 	}
 	cfg.Name = strings.Join(peers, ", ")
 
-	first, err := retryWhileCrowded(ctx, joinTimeout, func(ctx context.Context) (int, error) {
+	first, err := retryWhileCrowded(ctx, patience{total: joinTimeout}, func(ctx context.Context) (int, error) {
 		return findRespondingNode(ctx, h, nodes, cfg)
 	})
 	switch {

@@ -118,7 +118,7 @@ func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Fi
 
 	pin := discover.Pin{Document: inv.Document, History: inv.History}
 	finder := discover.NewPinnedFinder(h, pin, inv.Region, seeds)
-	if _, err := retryWhileCrowded(ctx, joinTimeout, finder.Voter); err != nil {
+	if _, err := retryWhileCrowded(ctx, joinPatience(), finder.Voter); err != nil {
 		return nil, fmt.Errorf("%w: check that %s/%s is running and that its port is reachable: %w",
 			ErrUnreachable, inv.Federation, inv.Region, err)
 	}

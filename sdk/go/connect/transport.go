@@ -1,11 +1,13 @@
 package connect
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net/http"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/p2p/discover"
@@ -27,14 +29,35 @@ func newVoterTransport(h host.Host, region string, finder *discover.Finder) *vot
 	return &voterTransport{region: region, finder: finder, streams: streams}
 }
 
-// RoundTrip implements [http.RoundTripper].
+// RoundTrip implements [http.RoundTripper]. A crowded voter can also evict the connection after the request was sent.
+// Sending it again is safe, as it is for a client's own retries.
 func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	voter, err := retryWhileCrowded(request.Context(), crowdedAttemptMax, t.finder.Voter)
-	if err != nil {
-		closeBody(request)
-		return nil, &NoVoterError{err}
-	}
+	wasSent := false
+	response, err := retryWhileCrowded(request.Context(), attemptPatience(),
+		func(ctx context.Context) (*http.Response, error) {
+			voter, err := t.finder.Voter(ctx)
+			if err != nil {
+				return nil, &NoVoterError{err}
+			}
 
+			attempt := request
+			if wasSent {
+				if attempt, err = rewind(request); err != nil {
+					return nil, err
+				}
+			}
+			wasSent = true
+			return t.send(voter, attempt)
+		})
+
+	if !wasSent {
+		closeBody(request)
+	}
+	return response, err
+}
+
+// send sends a request to one voter.
+func (t *voterTransport) send(voter peer.ID, request *http.Request) (*http.Response, error) {
 	// A workstation's background service polls these routes while its user is idle, so they do not count as activity.
 	isBackgroundPoll := request.URL.Path == "/v1/policy" || request.URL.Path == "/v1/spending"
 	done := t.finder.Use(voter, !isBackgroundPoll)
@@ -96,23 +119,26 @@ func (t *leasedTransport) RoundTrip(request *http.Request) (*http.Response, erro
 	if err := t.renewals.renewNow(request.Context()); err != nil {
 		return nil, err
 	}
-	return t.resend(request)
-}
 
-// resend sends a request a second time. It fails if the body cannot be read again.
-func (t *leasedTransport) resend(request *http.Request) (_ *http.Response, err error) {
-	if request.Body == nil || request.Body == http.NoBody {
-		return t.next.RoundTrip(request)
-	}
-	if request.GetBody == nil {
-		return nil, errors.New("the lease must be renewed: retry the request")
-	}
-
-	again := request.Clone(request.Context())
-	if again.Body, err = request.GetBody(); err != nil {
+	again, err := rewind(request)
+	if err != nil {
 		return nil, err
 	}
 	return t.next.RoundTrip(again)
+}
+
+// rewind returns a request that can be sent a second time. It fails if the body cannot be read again.
+func rewind(request *http.Request) (again *http.Request, err error) {
+	if request.Body == nil || request.Body == http.NoBody {
+		return request, nil
+	}
+	if request.GetBody == nil {
+		return nil, errors.New("the voter has interrupted or refused the request: retry it")
+	}
+
+	again = request.Clone(request.Context())
+	again.Body, err = request.GetBody()
+	return again, err
 }
 
 // closeBody closes the body of a request that is not sent, as [http.RoundTripper] requires.

@@ -1,13 +1,21 @@
 package integration_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/grant"
@@ -80,6 +88,38 @@ func TestNewClient_JoinsOncePerInvitation(t *testing.T) {
 	t.Setenv(connect.OutboxEnv, t.TempDir())
 	_, err := connect.NewClient(ctx, connect.ClientOptions{})
 	check.ErrorIs(t, err, wire.ErrAccessEnded)
+}
+
+// evictingHost evicts the connection on which it has opened every other HTTP stream, as a crowded voter would.
+type evictingHost struct {
+	host.Host
+	streams atomic.Int64
+}
+
+func (h *evictingHost) NewStream(ctx context.Context, p peer.ID, ids ...protocol.ID) (network.Stream, error) {
+	s, err := h.Host.NewStream(ctx, p, ids...)
+	if err == nil && ids[0] == p2p.ProtocolHTTP && h.streams.Add(1)%2 == 1 {
+		_ = s.Conn().CloseWithError(network.ConnRateLimited)
+	}
+	return s, err
+}
+
+func TestConn_ResendsRequestAfterEviction(t *testing.T) {
+	ctx := t.Context()
+	node := startConnectNode(t)
+	invitation := must(node.Invite(ctx, grant.Invite{Name: "builder", Role: grant.Agent}))
+	profile := must(connect.Join(ctx, invitation, connect.JoinOptions{}))
+
+	evicting := &evictingHost{Host: must(p2p.NewHost(p2p.Config{Key: profile.Key}))}
+	defer evicting.Close()
+	conn := must(profile.Connect(connect.Options{Host: evicting}))
+	defer conn.Close()
+
+	agent := connect.Client{Region: must(conn.Client(client.Config{RetriesMax: -1})), Sender: profile.Sender()}
+	must(agent.Open(ctx, ""))
+	if streams := evicting.streams.Load(); streams < 2 {
+		t.Errorf("the client has opened %d streams, so none was evicted", streams)
+	}
 }
 
 func TestLogin_PinRejectsUnknownOrEarlierDocument(t *testing.T) {

@@ -14,8 +14,8 @@ const isolatedEnv = "BIZRA_ISOLATED"
 // those addresses also comes from it, so one process can act as many hosts that are not loopback.
 //
 // A process cannot enter a user namespace once it has threads. So Isolate runs the test again in a new process, with
-// further flags, and returns false when that has ended. The caller must then return. In the new process, Isolate returns
-// true. It skips the test on a system that allows no namespaces.
+// further flags, and returns false when that has ended. The caller must then return. In the new process, Isolate
+// returns true. It skips the test on a system that allows no namespaces.
 func Isolate(t *testing.T, flags ...string) (isInside bool) {
 	t.Helper()
 	if os.Getenv(isolatedEnv) != "" {
