@@ -85,9 +85,10 @@ func assembleHost(
 	}
 	parts.Add(sockets.Close)
 
+	options.EventBus = recordlessBus{eventbus.NewBus()}
+
 	// Black hole detection is off, because all peers share its counters. By announcing dead addresses, one peer could
 	// stop the dials to all others over UDP or IPv6.
-	options.EventBus = eventbus.NewBus()
 	resolver := newDNSResolver(net.DefaultResolver)
 	conns, err := swarm.NewSwarm(self, store, options.EventBus, swarm.WithResourceManager(resources),
 		swarm.WithDialTimeout(dialTimeout), swarm.WithMultiaddrResolver(resolver),

@@ -93,7 +93,7 @@ func limitsTable() string {
 			fmt.Sprintf("%d, %d", stream.ConcurrentMax, stream.PerPeerMax),
 		},
 		{"share of these that each role leaves free for each higher role", fmt.Sprintf("1/%d", reservedShare)},
-		{"share of the clients' streams of a protocol that one address may hold", fmt.Sprintf("1/%d", addressShare)},
+		{"share of a protocol's streams for clients that the clients and strangers at one address may hold", fmt.Sprintf("1/%d", addressShare)},
 		{"additional streams per protocol reserved for each foreign voter", ForeignStreamsReserved},
 		{"time to read a request, to handle it, to write the response, each", stream.Timeout},
 		{"time until a stream is closed after its peer loses access", stream.RecheckInterval},

@@ -246,8 +246,8 @@ func (s splitStream) SetProtocol(id protocol.ID) error {
 }
 
 func (s splitStream) ReserveMemory(size int, priority uint8) error {
-	// libp2p refuses a request's usual priority above 60% of a limit, but buffers may use all of it. Five full
-	// addresses could then block the requests from all others.
+	// At its usual priority, a request is refused once 60% of the memory is reserved. The buffers of five addresses
+	// can reach that, and would block the requests from all other addresses.
 	if s.payer.isOutsider() {
 		priority = network.ReservationPriorityAlways
 	}

@@ -248,15 +248,18 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 			}
 		}
 
-		// The peer is not a node (a role below Foreign), or not of that region. It may be a new voter.
+		// The region in the record does not count here, because a Byzantine region can name or list any key as its own.
 		place := pm.access.Place(id)
+		if place.Role >= Foreign && !pm.mayNameAddresses(from, place.Region()) {
+			record.Addresses = nil
+		}
+
+		// The peer is not a node (a role below Foreign), or not of that region. It may be a new voter.
 		if place.Role < Foreign || !place.IsInRegion(record.Region) {
 			pm.reportUnknownVoter(from, id, &record)
 			continue
 		}
-
-		// Use the peer's first region instead of the record's, because a Byzantine region can list any key too.
-		if pm.mayNameAddresses(from, place.Region()) && pm.book.Learn(id, record.Addresses) {
+		if pm.book.Learn(id, record.Addresses) {
 			pm.onNewAddress(id)
 		}
 	}

@@ -413,6 +413,16 @@ func TestLearn_RequiresMatchingRegion(t *testing.T) {
 	}
 }
 
+// recordingHistories collects the addresses of alleged voters, which the real one stores as hints.
+type recordingHistories struct {
+	noHistories
+	addresses []string
+}
+
+func (h *recordingHistories) OnUnknownVoter(_, _ peer.ID, _ string, addresses []string) {
+	h.addresses = append(h.addresses, addresses...)
+}
+
 func TestLearn_AcceptsAddressesFromOwnOrVotersRegion(t *testing.T) {
 	fed := fsmtest.New(3, 3)
 	voter := func(region string, i int) peer.ID { return idOf(t, fed.Nodes[region][i]) }
@@ -438,13 +448,15 @@ func TestLearn_AcceptsAddressesFromOwnOrVotersRegion(t *testing.T) {
 		"the node that the operator has named": {from: voter("c", 2), about: voter("b", 1), region: "b", isJoined: true, want: 1},
 	} {
 		access := newAccessWith(t, cfg, fed.Document)
-		pm := newPeerManager(access, PeerManagerConfig{Logger: discardLogger()}, newFakeNetwork(voter("a", 0)))
+		histories := &recordingHistories{}
+		pm := newPeerManager(access, PeerManagerConfig{Histories: histories}, newFakeNetwork(voter("a", 0)))
 		if c.isJoined {
 			check.NoError(t, pm.setBootstrap([]string{"/ip4/10.0.0.9/tcp/1/p2p/" + c.from.String()}))
 		}
 
-		pm.Learn(c.from, []PeerRecord{{ID: []byte(c.about), Region: c.region, Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
-		if got := len(pm.book.Addresses(c.about)); got != c.want {
+		where := []string{"/ip4/10.0.0.1/tcp/1"}
+		pm.Learn(c.from, []PeerRecord{{ID: []byte(c.about), Region: c.region, Role: "voter", Addresses: where}})
+		if got := len(pm.book.Addresses(c.about)) + len(histories.addresses); got != c.want {
 			t.Errorf("%s: stored %d addresses, want %d", name, got, c.want)
 		}
 		pm.cancel()

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -11,8 +12,8 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 )
 
-// nodePeerstore drops what identify learns from peers that are not nodes. libp2p would keep up to 70 KB for each
-// throwaway key, for 15 minutes.
+// nodePeerstore does not store what identify learns from peers that are not nodes. libp2p would keep it for 15 minutes
+// after a throwaway key has left.
 type nodePeerstore struct {
 	peerstore.Peerstore
 	peerstore.CertifiedAddrBook
@@ -44,4 +45,23 @@ func (s nodePeerstore) Put(p peer.ID, key string, value any) error {
 		return nil
 	}
 	return s.Peerstore.Put(p, key, value)
+}
+
+// recordlessBus removes the signed peer records from identify's events. GossipSub would keep those of all peers in an
+// address book of its own, although it needs them only for its peer exchange, which is off.
+type recordlessBus struct{ event.Bus }
+
+func (b recordlessBus) Emitter(eventType any, opts ...event.EmitterOpt) (event.Emitter, error) {
+	emitter, err := b.Bus.Emitter(eventType, opts...)
+	return recordlessEmitter{emitter}, err
+}
+
+type recordlessEmitter struct{ event.Emitter }
+
+func (e recordlessEmitter) Emit(emitted any) error {
+	if identified, ok := emitted.(event.EvtPeerIdentificationCompleted); ok {
+		identified.SignedPeerRecord = nil
+		emitted = identified
+	}
+	return e.Emitter.Emit(emitted)
 }

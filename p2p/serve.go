@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -18,7 +19,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
 
-	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/progress"
 )
@@ -101,7 +101,7 @@ type Server struct {
 	reservedStreams  map[peer.ID]int // open streams that don't
 	streamsByPeer    map[peer.ID]int
 	streamsByRegion  map[string]int
-	streamsByAddr    map[string]int            // only those of clients
+	streamsBySubnet  map[netip.Prefix]int      // only those of peers that are not nodes
 	rates            map[rateKey]*rate.Limiter // recheckAccess removes those whose bucket is full
 	unauthorizedRate *rate.Limiter             // shared by all unauthorized peers
 	displaceable     []network.Stream          // of unauthorized peers with an incomplete request; oldest first
@@ -141,7 +141,7 @@ func (srv *Server) allocateTables() {
 	srv.reservedStreams = make(map[peer.ID]int)
 	srv.streamsByPeer = make(map[peer.ID]int)
 	srv.streamsByRegion = make(map[string]int)
-	srv.streamsByAddr = make(map[string]int)
+	srv.streamsBySubnet = make(map[netip.Prefix]int)
 	srv.rates = make(map[rateKey]*rate.Limiter)
 	srv.unauthorizedRate = rate.NewLimiter(rate.Limit(srv.limits.UnauthorizedPerSecond), srv.limits.UnauthorizedBurst)
 }
@@ -248,8 +248,8 @@ type streamOpener struct {
 	id         peer.ID
 	role       Role
 	region     string
-	address    string // only of a client on another machine
-	isReserved bool   // see [Server.reservedStreamsFor]
+	subnet     netip.Prefix // only of a peer on another machine that is not a node
+	isReserved bool         // see [Server.reservedStreamsFor]
 }
 
 // admitStream charges a new stream from peer id to the concurrency and rate limits. It returns the handler's context
@@ -263,8 +263,8 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	if from.role == Unauthorized && srv.proto == ProtocolRecover && srv.access.cfg.Recovery(id) {
 		from.role = Client
 	}
-	if from.role == Client {
-		from.address = netutil.RemoteName(remoteAddr(stream.Conn()))
+	if from.role <= Client {
+		from.subnet = subnetOf(stream.Conn())
 	}
 
 	// A read replica can open streams without the peer manager's handshake. Cache it anyway, because only cached
@@ -290,7 +290,7 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 	// Some roles have a few streams reserved for each peer. All other streams share one limit.
 	from.isReserved = srv.reservedStreams[id] < srv.reservedStreamsFor(from.role)
 	isFull := !from.isReserved && srv.sharedStreams >= srv.sharedStreamLimit(from.role)
-	mayDisplace := from.role <= Client && len(srv.displaceable) > 0
+	mayDisplace := from.role == Unauthorized && len(srv.displaceable) > 0
 	if srv.closed || (isFull && !mayDisplace) || !srv.hasRoom(from) {
 		return nil, nil, false
 	}
@@ -298,8 +298,8 @@ func (srv *Server) admitStream(id peer.ID, stream network.Stream) (ctx context.C
 		return nil, nil, false
 	}
 
-	// Anybody can fill the limit with streams that never send a request. So a new stream of an unauthorized peer or a
-	// client displaces the oldest of those.
+	// Anybody can fill the limit with streams that never send a request. So a new stream of an unauthorized peer
+	// displaces the oldest of those.
 	if isFull {
 		displaced = srv.displaceable[0]
 		srv.displaceable = slices.Delete(srv.displaceable, 0, 1)
@@ -346,7 +346,7 @@ func (srv *Server) limitFactor(from streamOpener) int {
 	return 1
 }
 
-// addressShare is the part of the clients' streams that one address may hold: 1/8.
+// addressShare is the part of the clients' streams that the clients and strangers at one address may hold: 1/8.
 const addressShare = 8
 
 // hasRoom reports whether the limits per peer, per address and per region allow one more stream. The caller must hold
@@ -356,9 +356,9 @@ func (srv *Server) hasRoom(from streamOpener) bool {
 		return false
 	}
 
-	// A client may have many keys, so limit its address too.
-	perAddressMax := max(1, srv.sharedStreamLimit(Client)/addressShare)
-	if from.address != "" && srv.streamsByAddr[from.address] >= perAddressMax {
+	// Strangers and clients may have many keys, so limit their address too.
+	perAddressMax := max(srv.limits.PerPeerMax, srv.sharedStreamLimit(Client)/addressShare)
+	if from.subnet.IsValid() && srv.streamsBySubnet[from.subnet] >= perAddressMax {
 		return false
 	}
 
@@ -419,8 +419,8 @@ func (srv *Server) addStreamCounts(from streamOpener, delta int) {
 
 	addCount(srv.streamsByPeer, from.id, delta)
 	addCount(srv.streamsByRegion, from.region, delta)
-	if from.address != "" {
-		addCount(srv.streamsByAddr, from.address, delta)
+	if from.subnet.IsValid() {
+		addCount(srv.streamsBySubnet, from.subnet, delta)
 	}
 }
 

@@ -19,13 +19,11 @@ import (
 )
 
 const (
-	clientAddress  = "192.0.2.1"
 	streamsMax     = 256
 	streamsPerPeer = 64
-	clientStreams  = 192 // the share of streamsMax that clients may hold
 )
 
-// singleAddressHost is a host that sees all its peers at clientAddress.
+// singleAddressHost is a host that sees all its peers in one IPv6 /56.
 type singleAddressHost struct{ host.Host }
 
 func (h singleAddressHost) SetStreamHandler(id protocol.ID, handle network.StreamHandler) {
@@ -38,12 +36,13 @@ func (s clientStream) Conn() network.Conn { return clientConn{s.Stream.Conn()} }
 
 type clientConn struct{ network.Conn }
 
-func (clientConn) RemoteMultiaddr() ma.Multiaddr {
-	return ma.StringCast("/ip4/" + clientAddress + "/tcp/1")
+func (c clientConn) RemoteMultiaddr() ma.Multiaddr {
+	id := c.RemotePeer()
+	return ma.StringCast(fmt.Sprintf("/ip6/2001:db8:0:%x::1/tcp/1", id[len(id)-1]))
 }
 
-// serveClients serves a protocol for clients on a host of the first voter. Every unknown key is a client.
-func serveClients(t *testing.T, region *testhosts.Region, on host.Host) *p2p.Server {
+// serveClients serves a protocol for clients on the first voter. Every unknown key is a client.
+func serveClients(t *testing.T, region *testhosts.Region) *p2p.Server {
 	t.Helper()
 	anybody := func(peer.ID) bool { return true }
 	access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: region.Nodes[0].RaftPeers, Client: anybody})
@@ -59,13 +58,13 @@ func serveClients(t *testing.T, region *testhosts.Region, on host.Host) *p2p.Ser
 		Timeout:          time.Minute,
 	}
 	echo := func(_ context.Context, _ peer.ID, request *string) (*string, error) { return request, nil }
-	server := p2p.Serve(on, access, p2p.ProtocolHTTP, limits, echo)
+	server := p2p.Serve(region.Nodes[0].Host, access, p2p.ProtocolHTTP, limits, echo)
 	t.Cleanup(func() { _ = server.Close() })
 	return server
 }
 
 // holdStreams makes new clients open all their streams to the first voter, and never finish a request.
-func holdStreams(t *testing.T, region *testhosts.Region, clients int) {
+func holdStreams(t *testing.T, region *testhosts.Region, id protocol.ID, clients int) {
 	t.Helper()
 	voter := region.Nodes[0].Host
 	for key := range clients {
@@ -75,7 +74,7 @@ func holdStreams(t *testing.T, region *testhosts.Region, clients int) {
 		}
 
 		for range streamsPerPeer {
-			if stream, err := client.NewStream(t.Context(), voter.ID(), p2p.ProtocolHTTP); err == nil {
+			if stream, err := client.NewStream(t.Context(), voter.ID(), id); err == nil {
 				_, _ = stream.Write([]byte{0x80})
 			}
 		}
@@ -83,14 +82,23 @@ func holdStreams(t *testing.T, region *testhosts.Region, clients int) {
 	<-time.After(time.Second)
 }
 
-func TestServer_LimitsClientStreamsPerAddress(t *testing.T) {
+// The clients and strangers of one IPv6 /56 share a limit, although each has its own key and its own /64.
+func TestServer_LimitsOutsiderStreamsPerAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		region := testhosts.InMemory(t, 3, 1)
-		server := serveClients(t, region, singleAddressHost{region.Nodes[0].Host})
-		holdStreams(t, region, clientStreams/streamsPerPeer)
+		voter := region.Nodes[0]
+		isClient := func(p peer.ID) bool { return p[len(p)-1]%2 == 0 }
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: voter.RaftPeers, Client: isClient})
 
-		if open := server.Stats().Open; open != clientStreams/8 {
-			t.Errorf("one address holds %d of %d streams, want an eighth", open, clientStreams)
+		limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: 2, HandlerLimitsUnauthorized: true}
+		echo := func(_ context.Context, _ peer.ID, request *string) (*string, error) { return request, nil }
+		server := p2p.Serve(singleAddressHost{voter.Host}, access, p2p.ProtocolJoin, limits, echo)
+		defer server.Close()
+		holdStreams(t, region, p2p.ProtocolJoin, 40)
+
+		// Each of the three roles of nodes has an eighth of the streams to itself.
+		if open, want := server.Stats().Open, (streamsMax*5/8)/8; open != want {
+			t.Errorf("one address holds %d streams, want %d", open, want)
 		}
 	})
 }
@@ -99,8 +107,8 @@ func TestServer_LimitsClientStreamsPerAddress(t *testing.T) {
 func TestServer_IdleClientsDoNotBlockNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		region := testhosts.InMemory(t, 3, 1)
-		server := serveClients(t, region, region.Nodes[0].Host)
-		holdStreams(t, region, streamsMax/streamsPerPeer)
+		server := serveClients(t, region)
+		holdStreams(t, region, p2p.ProtocolHTTP, streamsMax/streamsPerPeer)
 
 		if stats := server.Stats(); stats.Open+int(stats.Busy) < streamsMax {
 			t.Fatalf("the server has seen only %+v, want %d silent streams", stats, streamsMax)

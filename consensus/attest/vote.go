@@ -450,7 +450,7 @@ func (m *Machine) handleAppliedVote(origin *regionState, res *attestation.Result
 	switch {
 	case res.Accepted():
 	case origin.awaitsHandover:
-		// maybeVote waits for the handover. It ends sooner than RetryMillis, so vote again right then.
+		// maybeVote waits for the handover, which usually takes under a second, and then votes at once.
 		origin.voteProposal = proposal{}
 	case res.Refusal == attestation.RefusedNotBootstrapped:
 		// The first leader of a new region can vote just before it commits the region's first entry. Retry at the next

@@ -238,6 +238,8 @@ func (s *server) bootstrap(ctx context.Context) (listen []string, err error) {
 		PerPeerMax:            2,
 		UnauthorizedPerSecond: requestsPerSecond,
 		UnauthorizedBurst:     requestsMax,
+
+		UnauthorizedRatePerKey: true, // the operator's key is unknown too, and the secret is too long to guess
 	}
 	defer p2p.NewUnauthorizedLimiter(s.host, access).Close()
 	defer p2p.Serve(s.host, access, p2p.ProtocolBootstrap, limits, s.handle).Close()

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -17,8 +18,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/core/record"
+	"github.com/libp2p/go-libp2p/p2p/protocol/identify"
+	identifypb "github.com/libp2p/go-libp2p/p2p/protocol/identify/pb"
+	ma "github.com/multiformats/go-multiaddr"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -161,8 +168,8 @@ func TestPeerPort_ServesDuringFloods(t *testing.T) {
 	}
 	startAll(a, b)
 
-	var record workload.Record
-	honest := a.Agent("honest", &record, a.Voters...)
+	var history workload.Record
+	honest := a.Agent("honest", &history, a.Voters...)
 
 	for _, c := range []struct {
 		name  string
@@ -174,7 +181,7 @@ func TestPeerPort_ServesDuringFloods(t *testing.T) {
 		{"requests of agents", func(f *flood, p peerPort, ip string) {
 			for i := range 4 {
 				id := fmt.Sprintf("flooder-%d-%s-%d", p.number, ip, i)
-				key := a.Agent(id, &record, a.Voters...).Signer.Key.(*pci.PrivateKey)
+				key := a.Agent(id, &history, a.Voters...).Signer.Key.(*pci.PrivateKey)
 				f.stallRequests(key, p.withID(f.t, p.tcp(ip)))
 			}
 		}},
@@ -199,7 +206,7 @@ func TestPeerPort_ServesDuringFloods(t *testing.T) {
 			restarted.Stop()
 			restarted.Start()
 			restarted.AwaitReady()
-			awaitFinality(t, honest, workload.OpenStep("a", fmt.Sprint("s", record.Len())), Patience, nil)
+			awaitFinality(t, honest, workload.OpenStep("a", fmt.Sprint("s", history.Len())), Patience, nil)
 		})
 	}
 }
@@ -274,6 +281,50 @@ func joinAndSubmit(ctx context.Context, invitation string, proofs int) error {
 		}
 	}
 	return nil
+}
+
+// announceAndLeave connects under a new key, responds to identify with addresses that take 300 KB once they are parsed,
+// and leaves. It sends them in a signed record, which both libp2p's peerstore and GossipSub would keep.
+func announceAndLeave(t *testing.T, n *Node) {
+	key := check.Must(pci.GenerateKey())
+	h := check.Must(p2p.NewHost(p2p.Config{Key: key}))
+	defer h.Close()
+
+	announced := peer.AddrInfo{ID: h.ID()}
+	for i := range 18 {
+		announced.Addrs = append(announced.Addrs, ma.StringCast(fmt.Sprint("/ip4/8.8.8.", i, "/tcp/80", strings.Repeat("/tls", 200))))
+	}
+	signed := check.Must(record.Seal(peer.PeerRecordFromAddrInfo(announced), p2p.HostKey(key)))
+	message := check.Must(proto.Marshal(&identifypb.Identify{SignedPeerRecord: check.Must(signed.Marshal())}))
+
+	consumed := make(chan struct{})
+	h.SetStreamHandler(identify.ID, func(s network.Stream) {
+		defer close(consumed)
+		_, _ = s.Write(append(binary.AppendUvarint(nil, uint64(len(message))), message...))
+		_ = s.CloseWrite()
+		_, _ = io.Copy(io.Discard, s) // the node closes the stream after it has processed the message
+	})
+
+	check.NoError(t, h.Connect(t.Context(), check.Must(p2p.ParseAddress(n.Ready.Address))))
+	<-consumed
+}
+
+func TestPeerPort_ForgetsThrowawayKeys(t *testing.T) {
+	t.Parallel()
+	const keys, growthMax = 1000, 150 << 20
+
+	voter := Bootstrap(t, Options{Voters: 1}).Voters[0]
+	memory := func() int64 { return proc.Bytes(fmt.Sprintf("%d/status", voter.Process().PID()), "RssAnon") }
+	before := memory()
+	for range keys {
+		announceAndLeave(t, voter)
+	}
+
+	grown := memory() - before
+	t.Logf("%d keys have added %d MiB to %d MiB", keys, grown>>20, before>>20)
+	if before == 0 || grown > growthMax {
+		t.Errorf("the node has grown from %d by %d bytes, want at most %d", before, grown, growthMax)
+	}
 }
 
 // The agents of a Kubernetes node share its address. One voter has no other to take its load.

@@ -25,9 +25,9 @@ import (
 const dialTimeout = 10 * time.Second
 
 // Dial returns a client for the nodes at the given multiaddrs, for callers without a [Profile]. It trusts these nodes
-// whether or not they are voters. It overrides cfg.URLs and cfg.HTTPClient, and fails immediately if no node responds
-// or the node rejects the key. It waits up to a minute for a node that is crowded. Connections stay open for the life
-// of the process.
+// whether or not they are voters. It overrides cfg.URLs and cfg.HTTPClient, and fails if no node responds or the node
+// rejects the key. It retries for ten seconds only if a node closes the connection, as a crowded one does. Connections
+// stay open for the life of the process.
 func Dial(
 	ctx context.Context, key *pci.PrivateKey, version string, multiaddrs []string, cfg client.Config,
 ) (_ *client.Client, err error) {
@@ -56,7 +56,7 @@ func Dial(
 	}
 	cfg.Name = strings.Join(peers, ", ")
 
-	first, err := retryWhileCrowded(ctx, patience{total: joinTimeout}, func(ctx context.Context) (int, error) {
+	first, err := retryWhileCrowded(ctx, patience{total: dialTimeout}, func(ctx context.Context) (int, error) {
 		return findRespondingNode(ctx, h, nodes, cfg)
 	})
 	switch {
