@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
@@ -385,7 +386,7 @@ func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 			// again behind a retried one, because it carries the result of the call before it.
 			it.Submission = nil
 			it.done = false
-		case pci.CodeOf(settled.Err()) == pci.RejectPolicyMismatch && mayUseNewPolicy:
+		case mayMeanNewPolicy(settled.ProofResult) && mayUseNewPolicy:
 			// The policy has changed. Read it again and re-sign the step, but only once. Effects depend on the policy.
 			it.Submission = nil
 			it.done = false
@@ -400,4 +401,11 @@ func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 			b.trackDenial(it, steps.Tip())
 		}
 	}
+}
+
+// mayMeanNewPolicy reports whether a step may have been denied because the policy changed after it was signed. A call
+// opens its session by referencing the federation document, so with an outdated one it finds no session.
+func mayMeanNewPolicy(result wire.ProofResult) bool {
+	isSessionUnknown := result.Receipt != nil && result.Receipt.Reason == session.ReasonSessionUnknown
+	return isSessionUnknown || pci.CodeOf(result.Err()) == pci.RejectPolicyMismatch
 }

@@ -37,7 +37,9 @@ func (r *batchRegion) Context(context.Context) (client.Context, error) {
 		Document:   fmt.Sprintf("%x", r.Document().Digest()),
 	}
 	if r.staleContextFirst {
-		known.PolicyHash, r.staleContextFirst = "old", false
+		known.PolicyHash = "old"
+		known.Document = strings.Repeat("0", 64)
+		r.staleContextFirst = false
 	}
 	return known, nil
 }
@@ -155,6 +157,12 @@ func TestBatch_GroupsStepsIntoRequests(t *testing.T) {
 			region:   batchRegion{staleContextFirst: true},
 			requests: []int{4, 4},
 			outcomes: "++++",
+		},
+		"a new policy before the call that opens a session": {
+			lines:    []string{stepLine("a", "computing")},
+			region:   batchRegion{staleContextFirst: true},
+			requests: []int{1, 1},
+			outcomes: "+",
 		},
 		"steps after a hole are undecided": {
 			lines:    work,
