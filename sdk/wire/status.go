@@ -61,7 +61,7 @@ type Status struct {
 	ReloadFailed bool `json:"reload_failed,omitempty"`
 	// IndexFailed reports that the node failed to open its call index and cannot list or search calls.
 	IndexFailed bool `json:"index_failed,omitempty"`
-	// PortPressure is set while the node keeps refusing connections or streams on its peer port. It is the IPv4
+	// PortPressure is set if the peer port has refused many connections or streams in the last minute. It is the IPv4
 	// address, IPv6 /56 or "loopback" with the most connections, streams and recent refusals.
 	PortPressure string `json:"port_pressure,omitempty"`
 	// KeywordSearchOnly reports that the last request to the embedding endpoint failed, so memory search uses keywords

@@ -179,8 +179,8 @@ func (d *diagnosis) checkUpkeep() {
 	}
 	if d.PortPressure != "" {
 		d.add("port-pressure", wire.SeverityWarning, "The peer port of "+d.Node+" is under pressure",
-			"The node keeps refusing connections or streams. The fullest address is "+d.PortPressure+". "+
-				"Either many clients share that address, or it is flooding the port.",
+			"The node has refused many connections or streams in the last minute. The fullest address is "+
+				d.PortPressure+". Either many clients share that address, or it is flooding the port.",
 			"If those are your clients, they retry; spread them over more addresses if this lasts. Otherwise, block "+
 				"the address in your firewall. See docs/cluster/runbooks.md#the-peer-port-is-under-pressure.")
 	}
