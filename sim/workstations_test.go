@@ -18,10 +18,13 @@ func checkWorkstations(t *testing.T, l *report.Workstations) {
 		t.Errorf("later records took %+v ms, want less than a second", l.WorkingMS)
 	}
 
-	const inboundMax = 384
+	// A voter evicts clients only after their handshakes, which all end at once. But the half of them that is behind
+	// one NAT gets only 64 connections.
+	const natConnsMax, nodes = 64, 16
+	peakMax := l.Workstations/2 + natConnsMax + nodes
 	for node, peak := range l.PeakConnections {
-		if peak >= inboundMax {
-			t.Errorf("%s had %d connections, so none was left for a node", node, peak)
+		if peak > peakMax {
+			t.Errorf("%s had %d connections, want at most %d", node, peak, peakMax)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"a liar serves a false mirror to a recovery", "initial:4 twin:0 write:1:10 recover:b:1", "a liar served a false mirror"},
 		{"a region leaves", "initial:4 join leave:b", "a region left"},
 		{"a liar withholds both after an old region has left", "serve:0:all away:d join leave:b hide:all", reachedConfirmation},
-		{"a liar adds entries after the approvals", "initial:4 liar:d delays:1 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
+		{"a liar adds entries after the approvals", "initial:4 liar:d delays:3 write:0:1 backup:0 readmit", "operators accepted a larger loss"},
 		{"a liar demands certificates for two forks", "initial:4 twin:0 show:1:b rush:0:80 rush:1:80", "a Byzantine region served waiting clients"},
 		{"honest regions prune", "initial:4 keep:3 away:c days:6", "an honest region pruned"},
 	}

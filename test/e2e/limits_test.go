@@ -18,9 +18,9 @@ import (
 // Limits for the resources that a node may use for a crowd of clients.
 const (
 	crowd          = 10_000
-	crowdPeers     = 1_000 // connect to the libp2p port and send nothing valid
-	openFilesMax   = 1024 + 512
-	crowdMemoryMax = 256 << 20 // bytes for all of them together
+	crowdPeers     = 2_500             // connect to the libp2p port and send nothing valid
+	openFilesMax   = 1024 + 1536 + 256 // HTTP connections, inbound libp2p connections, and all other files
+	crowdMemoryMax = 256 << 20         // bytes for all of them together
 )
 
 // TestLimits_TenThousandSockets opens ten thousand connections to one node that send half a request or nothing, and
