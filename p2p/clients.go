@@ -115,7 +115,11 @@ func (l *ClientLimiter) closeExcessConns() time.Duration {
 	}
 	candidates := slices.DeleteFunc(clients, func(c clientConn) bool { return !isOverLimit(c) })
 
-	for _, c := range evictionOrder(candidates) {
+	exceedsShare := func(c clientConn) bool {
+		return c.subnet.IsValid() && perSubnet[c.subnet] > clientConnsMax/addressShare
+	}
+
+	for _, c := range evictionOrder(candidates, exceedsShare) {
 		// The connections closed so far may have made enough room.
 		if !isOverLimit(c) {
 			continue
@@ -140,8 +144,9 @@ func (l *ClientLimiter) closeExcessConns() time.Duration {
 }
 
 // evictionOrder returns client connections in the order in which to close them: idle ones, then those past their time
-// slice, both oldest first, and then the rest, most recent first. conns must be sorted oldest first.
-func evictionOrder(conns []clientConn) []clientConn {
+// slice, both oldest first, and then the rest, most recent first. Among those that are not idle, the connections of a
+// subnet that exceeds its share come first. conns must be sorted oldest first.
+func evictionOrder(conns []clientConn, exceedsShare func(clientConn) bool) []clientConn {
 	var idle, pastTimeSlice, others []clientConn
 	for _, c := range conns {
 		switch age := time.Since(c.Stat().Opened); {
@@ -153,7 +158,15 @@ func evictionOrder(conns []clientConn) []clientConn {
 			others = append(others, c)
 		}
 	}
-
 	slices.Reverse(others)
-	return slices.Concat(idle, pastTimeSlice, others)
+
+	var aboveShare, withinShare []clientConn
+	for _, c := range slices.Concat(pastTimeSlice, others) {
+		if exceedsShare(c) {
+			aboveShare = append(aboveShare, c)
+		} else {
+			withinShare = append(withinShare, c)
+		}
+	}
+	return slices.Concat(idle, aboveShare, withinShare)
 }

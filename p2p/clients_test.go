@@ -131,6 +131,24 @@ func TestClientLimiter_EvictionOrder(t *testing.T) {
 	}
 }
 
+func TestClientLimiter_EvictsFromAddressesAboveTheirShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newClientLimiterFixture(t)
+		const addresses = 6
+		for i := range addresses * (defaultHostLimits().connsPerAddress - connsReservedPerSubnet) {
+			c.connectClient(fmt.Sprintf("/ip4/192.0.2.%d/tcp/1", i%addresses), true)
+		}
+
+		var honest []host.Host
+		for range clientConnsMax - addresses*clientConnsMax/addressShare {
+			honest = append(honest, c.connectClient("", true))
+		}
+		if !c.isConnected(honest...) {
+			t.Errorf("six addresses keep some of %d clients at other addresses out", len(honest))
+		}
+	})
+}
+
 func TestClientLimiter_NeverEvictsNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, threshold := newClientLimiterFixture(t), defaultHostLimits().clientEvictionThreshold()

@@ -132,7 +132,7 @@ func TestJoinServer_ServesInviteesDuringFlood(t *testing.T) {
 		}
 
 		refused := 0
-		for i := range 4 * unauthorizedConnsMax {
+		for i := range joinTotalBurst / 4 {
 			h := dial(fmt.Sprint("flood-", i))
 			for range 8 {
 				if _, err := RequestAccess(t.Context(), h, voter.ID(), AccessRequest{}); errors.Is(err, ErrBusy) {
@@ -221,7 +221,7 @@ func TestJoinServer_BoundsResponse(t *testing.T) {
 }
 
 func TestJoinServer_ExemptsReplicasFromSharedRate(t *testing.T) {
-	const callers = 3 * joinTotalBurst / 2
+	const callers, calls = joinTotalBurst / 4, 8
 	for _, inLedger := range []error{nil, ErrUnauthorized} {
 		synctest.Test(t, func(t *testing.T) {
 			fed, addHost := fsmtest.New(1, 1), hostsInMemory(t)
@@ -233,14 +233,16 @@ func TestJoinServer_ExemptsReplicasFromSharedRate(t *testing.T) {
 			for i := range callers {
 				caller := addHost(fsmtest.Key(fmt.Sprint("replica-", i)))
 				connect(t, caller, voter)
-				err := Call(t.Context(), caller, voter.ID(), ProtocolJoin, &joinRequest{NoDocument: true}, &joinResponse{})
-				if errors.Is(err, ErrBusy) {
-					busy++
+				for range calls {
+					err := Call(t.Context(), caller, voter.ID(), ProtocolJoin, &joinRequest{NoDocument: true}, &joinResponse{})
+					if errors.Is(err, ErrBusy) {
+						busy++
+					}
 				}
 			}
 
 			if (busy > 0) != (inLedger != nil) {
-				t.Errorf("the ledger says %v, and %d of %d callers were turned away", inLedger, busy, callers)
+				t.Errorf("the ledger says %v, and %d of %d requests were turned away", inLedger, busy, callers*calls)
 			}
 		})
 	}

@@ -346,7 +346,8 @@ func (srv *Server) limitFactor(from streamOpener) int {
 	return 1
 }
 
-// addressShare is the part of the clients' streams that the clients and strangers at one address may hold: 1/8.
+// addressShare is the part of a limit that the clients and strangers at one address may claim: 1/8. So six addresses
+// leave room for all others.
 const addressShare = 8
 
 // hasRoom reports whether the limits per peer, per address and per region allow one more stream. The caller must hold

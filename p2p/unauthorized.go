@@ -32,8 +32,8 @@ const (
 const (
 	joinSubnetPerSecond = 16
 	joinSubnetBurst     = 512
-	joinTotalPerSecond  = 2 * joinSubnetPerSecond
-	joinTotalBurst      = 2 * joinSubnetBurst
+	joinTotalPerSecond  = addressShare * joinSubnetPerSecond
+	joinTotalBurst      = addressShare * joinSubnetBurst
 )
 
 // UnauthorizedLimiter limits the number of inbound connections from unauthorized peers, and closes each one after a
@@ -131,30 +131,43 @@ type unauthorizedConn struct {
 
 // nextToClose returns the index of the connection to close next, or -1 if the total and all subnets are within their
 // limits. It picks the oldest unprotected connection of the subnet with the most connections, so that a flood displaces
-// itself. Protected connections are those of peers that have proved that they know the federation. open must be sorted
-// oldest first.
+// itself. Protected connections are those of peers that have proved that they know the federation. They are closed
+// before those of other subnets only if their subnet exceeds its share. open must be sorted oldest first.
 func nextToClose(open []unauthorizedConn, connsMax int) int {
 	perSubnet := map[netip.Prefix]int{}
+	var fullest netip.Prefix
+	most := 0 // connections of fullest, which is never loopback
 	for _, c := range open {
 		perSubnet[c.subnet]++
+		if c.subnet.IsValid() && perSubnet[c.subnet] > most {
+			fullest = c.subnet
+			most = perSubnet[c.subnet]
+		}
 	}
 
-	isFull := len(open) > connsMax
-	chosen := -1
+	if len(open) <= connsMax && most <= unauthorizedPerSubnetMax {
+		return -1
+	}
+
+	// Any former agent can introduce itself. If protection always counted, two addresses could hold all connections.
+	exceedsShare := most > unauthorizedConnsMax/addressShare
+
+	chosen, mostRecent := -1, -1
 	for i, c := range open {
-		subnetIsFull := c.subnet.IsValid() && perSubnet[c.subnet] > unauthorizedPerSubnetMax
-		if c.isProtected || (!isFull && !subnetIsFull) {
+		if exceedsShare && c.subnet != fullest {
 			continue
 		}
-		if chosen < 0 || perSubnet[c.subnet] > perSubnet[open[chosen].subnet] {
+
+		mostRecent = i
+		if !c.isProtected && (chosen < 0 || perSubnet[c.subnet] > perSubnet[open[chosen].subnet]) {
 			chosen = i
 		}
 	}
 
-	// All connections are protected, so close the most recent. The older ones may be downloading a long history of the
+	// All candidates are protected, so close the most recent. The older ones may be downloading a long history of the
 	// region's voters, and must be able to finish.
-	if chosen < 0 && isFull {
-		return len(open) - 1
+	if chosen < 0 {
+		return mostRecent
 	}
 	return chosen
 }

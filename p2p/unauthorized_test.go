@@ -3,6 +3,7 @@ package p2p
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -85,16 +86,25 @@ func TestNextToClose(t *testing.T) {
 		return conns
 	}
 
+	// Two addresses of introduced peers hold all connections, and a newcomer has not introduced itself yet.
+	var squatted []unauthorizedConn
+	for i := range unauthorizedConnsMax {
+		squatted = append(squatted, unauthorizedConn{subnet: subnet(byte(2 + i%2)), isProtected: true})
+	}
+	share := slices.Repeat(squatted[:1], unauthorizedConnsMax/addressShare)
+
 	for name, c := range map[string]struct {
 		open           []unauthorizedConn
 		connsMax, want int
 	}{
-		"there is room":           {withBusyConns(2), 3, -1},
-		"too many":                {withBusyConns(3), 3, 1},
-		"an address at its limit": {withBusyConns(unauthorizedPerSubnetMax), unauthorizedConnsMax, -1},
-		"an address above it":     {withBusyConns(unauthorizedPerSubnetMax + 1), unauthorizedConnsMax, 1},
-		"some are introduced":     {[]unauthorizedConn{protected, protected, quiet}, 2, 2},
-		"all are introduced":      {[]unauthorizedConn{protected, protected, protected, protected}, 2, 3},
+		"there is room":              {withBusyConns(2), 3, -1},
+		"too many":                   {withBusyConns(3), 3, 1},
+		"an address at its limit":    {withBusyConns(unauthorizedPerSubnetMax), unauthorizedConnsMax, -1},
+		"an address above it":        {withBusyConns(unauthorizedPerSubnetMax + 1), unauthorizedConnsMax, 1},
+		"some are introduced":        {[]unauthorizedConn{protected, protected, quiet}, 2, 2},
+		"introduced, within a share": {append(share, quiet), len(share), len(share)},
+		"introduced, above a share":  {append(squatted, quiet), unauthorizedConnsMax, unauthorizedConnsMax - 2},
+		"all are introduced":         {[]unauthorizedConn{protected, protected, protected, protected}, 2, 3},
 	} {
 		if got := nextToClose(c.open, c.connsMax); got != c.want {
 			t.Errorf("%s: connection %d is closed, want %d", name, got, c.want)
@@ -114,11 +124,15 @@ func TestJoinRateLimiter(t *testing.T) {
 			return count
 		}
 
-		got := []int{allowed(1, false), allowed(2, false), allowed(3, false), allowed(1, true)}
+		for address := range byte(addressShare) {
+			check.Equal(t, allowed(address, false), joinSubnetBurst)
+		}
+
+		got := []int{allowed(addressShare, false), allowed(1, true)}
 		<-time.After(time.Second)
 		got = append(got, allowed(1, false))
 
-		want := []int{joinSubnetBurst, joinSubnetBurst, 0, joinSubnetBurst, joinSubnetPerSecond}
+		want := []int{0, joinSubnetBurst, joinSubnetPerSecond}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("the requests that were allowed are %v, want %v", got, want)
 		}

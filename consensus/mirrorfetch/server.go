@@ -23,7 +23,7 @@ import (
 
 // Limits of a [Server]. Each call may need [responseBytesMax] of memory.
 const (
-	callsMax        = 32
+	callsMax        = 64 // so that six addresses of strangers and agents leave room for a recovery
 	callsPerPeerMax = 4
 
 	// The rate limit for each caller without an approval. Each request costs a signature check.

@@ -16,7 +16,7 @@ import (
 // request, or never finish one, cannot block others. The server protects a connection with [MarkBusy].
 //
 // A client can keep its connections busy by not reading. So the remote address with the most connections loses one
-// first, even a busy one, if it has more than a quarter of them or if none is idle.
+// first, even a busy one, if it has more than an eighth of them or if none is idle.
 type ConnLimit struct {
 	max     int
 	evicted func()
@@ -116,7 +116,7 @@ func (s *ConnLimit) victim() *conn {
 		}
 	}
 
-	exceedsShare := len(most) > s.max/4
+	exceedsShare := len(most) > s.max/8
 	for _, c := range s.idle {
 		if !exceedsShare || c.address == most[0].address {
 			return c

@@ -386,7 +386,7 @@ func (b *Batch) settleChain(session string, results []wire.ProofResult) {
 			// again behind a retried one, because it carries the result of the call before it.
 			it.Submission = nil
 			it.done = false
-		case mayMeanNewPolicy(settled.ProofResult) && mayUseNewPolicy:
+		case settled.Status == Dead && mayMeanNewPolicy(settled.ProofResult) && mayUseNewPolicy:
 			// The policy has changed. Read it again and re-sign the step, but only once. Effects depend on the policy.
 			it.Submission = nil
 			it.done = false
