@@ -40,7 +40,7 @@ type splitResources struct {
 	refusals      refusalCounts
 }
 
-// newSplitResources takes ownership of nodes on success.
+// newSplitResources adds a budget for outsiders to the nodes' resource manager. Closing the result closes both.
 func newSplitResources(
 	nodes network.ResourceManager, isNode func(peer.ID) bool, log *slog.Logger,
 ) (*splitResources, error) {

@@ -227,7 +227,7 @@ func (pm *PeerManager) setBootstrap(addresses []string) error {
 
 // Learn stores the addresses in records, which the node from has sent. The records are only hints, so it stores one
 // only if the federation document, the Raft configuration or a ledger confirms that the peer is a node of the region
-// that the record names, and if from may speak for that region.
+// that the record names, and if [PeerManager.mayNameAddresses] allows it.
 func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 	for _, record := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(record.ID)
