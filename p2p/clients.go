@@ -11,6 +11,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -84,7 +85,7 @@ func ipOf(m ma.Multiaddr) netip.Addr {
 // the zero prefix for loopback.
 func Subnet(address netip.Addr) (subnet netip.Prefix) {
 	if !address.IsLoopback() {
-		subnet, _ = address.Prefix(min(address.BitLen(), ipv6SubnetBits)) // the length is valid for the address
+		subnet, _ = address.Prefix(min(address.BitLen(), netutil.IPv6SubnetBits)) // the length is valid for the address
 	}
 	return subnet
 }
@@ -116,7 +117,7 @@ func (l *ClientLimiter) closeExcessConns() time.Duration {
 	candidates := slices.DeleteFunc(clients, func(c clientConn) bool { return !isOverLimit(c) })
 
 	exceedsShare := func(c clientConn) bool {
-		return c.subnet.IsValid() && perSubnet[c.subnet] > clientConnsMax/addressShare
+		return c.subnet.IsValid() && perSubnet[c.subnet] > clientConnsMax/netutil.AddressShare
 	}
 
 	for _, c := range evictionOrder(candidates, exceedsShare) {

@@ -13,6 +13,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -140,7 +141,7 @@ func TestClientLimiter_EvictsFromAddressesAboveTheirShare(t *testing.T) {
 		}
 
 		var honest []host.Host
-		for range clientConnsMax - addresses*clientConnsMax/addressShare {
+		for range clientConnsMax - addresses*clientConnsMax/netutil.AddressShare {
 			honest = append(honest, c.connectClient("", true))
 		}
 		if !c.isConnected(honest...) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/manual"
 )
@@ -93,7 +94,7 @@ func limitsTable() string {
 			fmt.Sprintf("%d, %d", stream.ConcurrentMax, stream.PerPeerMax),
 		},
 		{"share of these that each role leaves free for each higher role", fmt.Sprintf("1/%d", reservedShare)},
-		{"share of a protocol's streams for clients that the clients and strangers at one address may hold", fmt.Sprintf("1/%d", addressShare)},
+		{"share of a protocol's streams for clients that the clients and strangers at one address may hold", fmt.Sprintf("1/%d", netutil.AddressShare)},
 		{"additional streams per protocol reserved for each foreign voter", ForeignStreamsReserved},
 		{"time to read a request, to handle it, to write the response, each", stream.Timeout},
 		{"time until a stream is closed after its peer loses access", stream.RecheckInterval},

@@ -26,6 +26,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/bizra/bizra/internal/filelimit"
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -33,7 +34,6 @@ const (
 	protocolFamily = "bizra/1"       // shown by libp2p's identify protocol
 	dialTimeout    = 5 * time.Second // for one address
 	connGrace      = 30 * time.Second
-	ipv6SubnetBits = 56 // all addresses in such a prefix count as one address
 	// connsPerAddressPerSec is enough for 14,000 workstations behind one NAT that each connect to one of three voters
 	// every minute.
 	connsPerAddressPerSec = 128
@@ -250,7 +250,7 @@ func newResourceManager(limits *hostLimits) (network.ResourceManager, error) {
 
 	perSubnet := []rcmgr.ConnLimitPerSubnet{{PrefixLength: 32, ConnCount: limits.connsPerAddress}}
 	perSubnet6 := []rcmgr.ConnLimitPerSubnet{
-		{PrefixLength: ipv6SubnetBits, ConnCount: limits.connsPerAddress},
+		{PrefixLength: netutil.IPv6SubnetBits, ConnCount: limits.connsPerAddress},
 		{PrefixLength: 48, ConnCount: 4 * limits.connsPerAddress},
 	}
 
@@ -268,7 +268,7 @@ func newResourceManager(limits *hostLimits) (network.ResourceManager, error) {
 			},
 			SubnetRateLimiter: rate.SubnetLimiter{
 				IPv4SubnetLimits: []rate.SubnetLimit{{PrefixLength: 32, Limit: newConns}},
-				IPv6SubnetLimits: []rate.SubnetLimit{{PrefixLength: ipv6SubnetBits, Limit: newConns}},
+				IPv6SubnetLimits: []rate.SubnetLimit{{PrefixLength: netutil.IPv6SubnetBits, Limit: newConns}},
 				GracePeriod:      time.Minute,
 			},
 		}))

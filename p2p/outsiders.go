@@ -12,6 +12,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	ma "github.com/multiformats/go-multiaddr"
+
+	"github.com/bizra/bizra/internal/netutil"
 )
 
 // Outsiders are all peers that are not nodes: strangers and clients. Keys cost them nothing, so their limits apply to
@@ -20,8 +22,8 @@ import (
 const (
 	outsiderStreamsPerAddress = 256
 	outsiderMemoryPerAddress  = 112 << 20
-	outsiderStreams           = 8 * outsiderStreamsPerAddress
-	outsiderMemory            = 8 * outsiderMemoryPerAddress
+	outsiderStreams           = netutil.AddressShare * outsiderStreamsPerAddress
+	outsiderMemory            = netutil.AddressShare * outsiderMemoryPerAddress
 )
 
 // splitResources keeps outsiders from using up the streams and memory of nodes. libp2p has no scope for a group of

@@ -248,7 +248,8 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 			}
 		}
 
-		// The region in the record does not count here, because a Byzantine region can name or list any key as its own.
+		// Look up the peer's region instead of trusting the record. Otherwise a Byzantine region could claim any peer
+		// as its own, and then replace that peer's addresses.
 		place := pm.access.Place(id)
 		if place.Role >= Foreign && !pm.mayNameAddresses(from, place.Region()) {
 			record.Addresses = nil

@@ -19,6 +19,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/progress"
 )
@@ -346,10 +347,6 @@ func (srv *Server) limitFactor(from streamOpener) int {
 	return 1
 }
 
-// addressShare is the part of a limit that the clients and strangers at one address may claim: 1/8. So six addresses
-// leave room for all others.
-const addressShare = 8
-
 // hasRoom reports whether the limits per peer, per address and per region allow one more stream. The caller must hold
 // mu.
 func (srv *Server) hasRoom(from streamOpener) bool {
@@ -358,7 +355,7 @@ func (srv *Server) hasRoom(from streamOpener) bool {
 	}
 
 	// Strangers and clients may have many keys, so limit their address too.
-	perAddressMax := max(srv.limits.PerPeerMax, srv.sharedStreamLimit(Client)/addressShare)
+	perAddressMax := max(srv.limits.PerPeerMax, srv.sharedStreamLimit(Client)/netutil.AddressShare)
 	if from.subnet.IsValid() && srv.streamsBySubnet[from.subnet] >= perAddressMax {
 		return false
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -32,8 +33,8 @@ const (
 const (
 	joinSubnetPerSecond = 16
 	joinSubnetBurst     = 512
-	joinTotalPerSecond  = addressShare * joinSubnetPerSecond
-	joinTotalBurst      = addressShare * joinSubnetBurst
+	joinTotalPerSecond  = netutil.AddressShare * joinSubnetPerSecond
+	joinTotalBurst      = netutil.AddressShare * joinSubnetBurst
 )
 
 // UnauthorizedLimiter limits the number of inbound connections from unauthorized peers, and closes each one after a
@@ -130,9 +131,10 @@ type unauthorizedConn struct {
 }
 
 // nextToClose returns the index of the connection to close next, or -1 if the total and all subnets are within their
-// limits. It picks the oldest unprotected connection of the subnet with the most connections, so that a flood displaces
-// itself. Protected connections are those of peers that have proved that they know the federation. They are closed
-// before those of other subnets only if their subnet exceeds its share. open must be sorted oldest first.
+// limits. open must be sorted oldest first.
+//
+// It picks the oldest unprotected connection of the fullest subnet, so that a flood displaces itself. If that subnet
+// exceeds its share, it loses a connection even if all of them are protected.
 func nextToClose(open []unauthorizedConn, connsMax int) int {
 	perSubnet := map[netip.Prefix]int{}
 	var fullest netip.Prefix
@@ -150,7 +152,7 @@ func nextToClose(open []unauthorizedConn, connsMax int) int {
 	}
 
 	// Any former agent can introduce itself. If protection always counted, two addresses could hold all connections.
-	exceedsShare := most > unauthorizedConnsMax/addressShare
+	exceedsShare := most > unauthorizedConnsMax/netutil.AddressShare
 
 	chosen, mostRecent := -1, -1
 	for i, c := range open {

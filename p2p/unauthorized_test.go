@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -91,7 +92,7 @@ func TestNextToClose(t *testing.T) {
 	for i := range unauthorizedConnsMax {
 		squatted = append(squatted, unauthorizedConn{subnet: subnet(byte(2 + i%2)), isProtected: true})
 	}
-	share := slices.Repeat(squatted[:1], unauthorizedConnsMax/addressShare)
+	share := slices.Repeat(squatted[:1], unauthorizedConnsMax/netutil.AddressShare)
 
 	for name, c := range map[string]struct {
 		open           []unauthorizedConn
@@ -124,11 +125,11 @@ func TestJoinRateLimiter(t *testing.T) {
 			return count
 		}
 
-		for address := range byte(addressShare) {
+		for address := range byte(netutil.AddressShare) {
 			check.Equal(t, allowed(address, false), joinSubnetBurst)
 		}
 
-		got := []int{allowed(addressShare, false), allowed(1, true)}
+		got := []int{allowed(netutil.AddressShare, false), allowed(1, true)}
 		<-time.After(time.Second)
 		got = append(got, allowed(1, false))
 

@@ -116,7 +116,7 @@ func (s *ConnLimit) victim() *conn {
 		}
 	}
 
-	exceedsShare := len(most) > s.max/8
+	exceedsShare := len(most) > s.max/AddressShare
 	for _, c := range s.idle {
 		if !exceedsShare || c.address == most[0].address {
 			return c
