@@ -53,5 +53,7 @@ func verdictOf(isAccepted bool, reason string, isEvaluated bool) outcome.Verdict
 // the state computing. A branch does not end the call, because the session can still continue from it.
 func (eval *evaluation) endsRunningCall() bool {
 	consumesTip := eval.out.Code == pci.Success && eval.act.name != action.SessionBranch
-	return consumesTip && eval.parentState == session.Computing.String()
+	// A call that was only recorded suspends its session, and the step that closes the session may have its result.
+	closesRecorded := eval.parentState == session.Suspended.String() && eval.out.State == session.Terminated.String()
+	return consumesTip && (eval.parentState == session.Computing.String() || closesRecorded)
 }

@@ -139,7 +139,7 @@ func (q *Inquiry) requireApproval(ctx context.Context) (Response, error) {
 		return Response{Verdict: effect.Allow}, nil
 	}
 	if q.isClickEnough() {
-		q.att.Pending.Data.Approval = outcome.ApprovalClick // recorded only if the call runs
+		q.att.Pending.Data.Approval = outcome.ApprovalClick // says that the CLI prompts, and not what the answer is
 		return Response{Verdict: effect.Ask, Reason: q.att.Ruling.Reason(), Advice: q.standingHint("")}, nil
 	}
 

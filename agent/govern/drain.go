@@ -17,7 +17,6 @@ func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 	return g.home.Outbox().Serve(ctx, outbox.Callbacks{
 		Tidy: func() {
 			g.recorder.StoreLateDenials(ctx)
-			g.endAbandoned(ctx)
 			g.recorder.StoreOverdue(ctx, time.Now())
 			g.tracker.ForgetIdle(ctx)
 			g.deleteExpiredFiles()

@@ -107,7 +107,7 @@ func TestFault_FullOutboxStillLogsVerdict(t *testing.T) {
 
 	governtest.TamperWithStore(t, h, "DELETE FROM outbox")
 	check.NoError(t, h.End(t.Context(), record.Session{Agent: "planner", ID: "s1"}))
-	governtest.WantRecords(t, h, 2, "make:deny:", "ls:allow:unknown")
+	governtest.WantRecords(t, h, 1, "make:deny:", "ls:allow:")
 }
 
 func TestFault_DeniesReadThatCountsTowardLimit(t *testing.T) {
@@ -148,11 +148,10 @@ func TestGovernor_ReportsDamagedConfiguration(t *testing.T) {
 	_, bundleErr := h.Bundle(t.Context(), &record.Ticket{})
 	_, reviewErr := h.Review(t.Context(), call)
 	for name, err := range map[string]error{
-		"Bundle":         bundleErr,
-		"Review":         reviewErr,
-		"After":          h.After(t.Context(), call, govern.Result{}),
-		"End":            h.End(t.Context(), session),
-		"ResolveRefused": h.ResolveRefused(t.Context(), nil),
+		"Bundle": bundleErr,
+		"Review": reviewErr,
+		"After":  h.After(t.Context(), call, govern.Result{}),
+		"End":    h.End(t.Context(), session),
 	} {
 		if !strings.Contains(fmt.Sprint(err), "fix the file") {
 			t.Errorf("%s: %v, want the advice to fix the file", name, err)

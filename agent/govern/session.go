@@ -3,7 +3,6 @@ package govern
 import (
 	"context"
 	"errors"
-	"os"
 	"time"
 
 	"github.com/bizra/bizra/agent/policy"
@@ -43,17 +42,8 @@ func (g *Governor) Prompt(ctx context.Context, session record.Session, text stri
 	})
 }
 
-// NextTurn begins a new turn with a new budget, after a person's prompt. An agent CLI does not report the end of a turn
-// that was interrupted. Unlike [Governor.End], it leaves running calls alone.
-func (g *Governor) NextTurn(ctx context.Context, session record.Session) error {
-	p, err := g.currentPipeline()
-	if err != nil {
-		return err
-	}
-	return p.recorder.NextTurn(ctx, session)
-}
-
-// End ends the turn of a session, and records its calls that have no result. The session's next call begins a new turn.
+// End ends the turn of a session, and queues the decisions of its calls that have no result yet. They may still report
+// one. The session's next call begins a new turn, with a new budget.
 func (g *Governor) End(ctx context.Context, session record.Session) error {
 	p, err := g.currentPipeline()
 	if err != nil {
@@ -64,26 +54,5 @@ func (g *Governor) End(ctx context.Context, session record.Session) error {
 	return p.recorder.End(ctx, session)
 }
 
-// ResolveRefused records the calls that were refused without a report; see [record.Recorder.ResolveRefused].
-func (g *Governor) ResolveRefused(ctx context.Context, refused record.RefusalFinder) error {
-	p, err := g.currentPipeline()
-	if err != nil {
-		return err
-	}
-	return p.recorder.ResolveRefused(ctx, refused)
-}
-
-// OwnCalls marks this process as the owner of its calls, because no other can report their results. If it is killed,
-// the service or the next caller of OwnCalls records them. Call OwnCalls before the first call, and close the file
-// after the last End.
-func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
-	g.endAbandoned(ctx)
-	return g.recorder.OwnCalls(ctx)
-}
-
-// endAbandoned records the calls of killed processes. After an error, the next attempt finds them again.
-func (g *Governor) endAbandoned(ctx context.Context) {
-	if p, err := g.currentPipeline(); err == nil {
-		p.recorder.EndAbandoned(ctx)
-	}
-}
+// OwnCalls is [record.Recorder.OwnCalls].
+func (g *Governor) OwnCalls() { g.recorder.OwnCalls() }

@@ -123,7 +123,7 @@ func (o *Options) handleEvent(
 		err = o.Governor.After(ctx, call, resultOf(event, reply))
 	case event.Kind == agentcli.Prompt:
 		err = o.Governor.Prompt(ctx, session, event.Prompt)
-		err = cmp.Or(err, o.Governor.NextTurn(ctx, session))
+		err = cmp.Or(err, o.Governor.End(ctx, session)) // a CLI does not report the end of an interrupted turn
 	case event.Kind == agentcli.SessionBegin:
 		if event.Continues {
 			err = o.Governor.ExpectHistory(ctx, session)
@@ -191,6 +191,10 @@ func CallOf(e *agentcli.Event) *policy.Call {
 	if cli := agentcli.Lookup(e.CLI); cli != nil {
 		c.Agent = cli.Agent
 	}
+	// Claude Code notes the refusal of a subagent's call in that subagent's transcript.
+	if main, isLines := strings.CutSuffix(e.Transcript, ".jsonl"); isLines && e.Subagent != "" {
+		c.Transcript = main + "/subagents/agent-" + e.Subagent + ".jsonl"
+	}
 	return c
 }
 
@@ -223,8 +227,7 @@ func FindRefusal(transcript, id string) string {
 		return store.ResultRefused
 	case agentcli.ByCLI:
 		return store.ResultBlocked
-	case agentcli.Interrupted:
-		return store.ResultUnknown
+	default:
+		return ""
 	}
-	return ""
 }

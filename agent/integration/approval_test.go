@@ -380,8 +380,8 @@ func TestApproval_PaymentNeedsInputButNoArguments(t *testing.T) {
 	governtest.WantVerdict(t, home, "the approved payment", governtest.NewCall(t, "refund_payment", "{}"), effect.Allow)
 }
 
-// TestClick_IsRecordedOnlyIfCallRan responds with "ask" if a user is there, and records a click only if the call ran.
-func TestClick_IsRecordedOnlyIfCallRan(t *testing.T) {
+// TestClick_HasResultOnlyIfCallRan responds with "ask" if a user is there, and records a result only if the call ran.
+func TestClick_HasResultOnlyIfCallRan(t *testing.T) {
 	check.E2E(t)
 
 	t.Setenv("CLAUDE_CODE_SESSION_ATTENDED", "1") // as Claude Code sets it for its hooks
@@ -399,7 +399,7 @@ func TestClick_IsRecordedOnlyIfCallRan(t *testing.T) {
 	governtest.RunHook(t, h, governtest.StopEvent("s1")) // the user refused t2
 	governtest.Flush(t, h)
 	proofs := readLedger(t, n)
-	if got := summarize(proofs); got != "computing=done suspended terminated" {
+	if got := summarize(proofs); got != "computing=done terminated suspended" {
 		t.Fatalf("the ledger has %s", got)
 	}
 	if proofs[0].data["approval"] != outcome.ApprovalClick {
@@ -407,7 +407,7 @@ func TestClick_IsRecordedOnlyIfCallRan(t *testing.T) {
 	}
 
 	records := governtest.LogLines(t, h)
-	if len(records) != 2 || records[0].Approval != outcome.ApprovalClick || records[1].Approval != "" || records[1].Result != store.ResultUnknown {
+	if len(records) != 2 || records[0].Approval != outcome.ApprovalClick || records[0].Result != store.ResultDone || records[1].Result != "" {
 		t.Errorf("the log has %+v and %+v, want one approved call", records[0], records[1])
 	}
 }

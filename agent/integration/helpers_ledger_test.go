@@ -30,6 +30,7 @@ type recordedProof struct {
 	code, action, to, session string
 	digest                    string
 	data                      map[string]any
+	entry                     *entry.Entry
 }
 
 func (p *recordedProof) meta(name string) any {
@@ -98,6 +99,7 @@ func proofsOf(t testing.TB, text []byte) []recordedProof {
 	}
 
 	p := recordedProof{
+		entry:   e,
 		code:    e.Outcome.Code.String(),
 		action:  e.Envelope.Payload.Action,
 		session: e.Outcome.Session,

@@ -112,7 +112,7 @@ func TestCrash_KilledHookRecordsOnce(t *testing.T) {
 	for _, event := range []struct{ name, before, text, want string }{
 		{"denial", "", governtest.BashBefore("%s", "t1", governtest.DeniedCommand), "computing!FATE_VIOLATION"},
 		{"call", governtest.BashBefore("%s", "t2", "ls"), governtest.BashAfter("%s", "t2", "ls", governtest.SuccessOutput), "computing=done"},
-		{"end", governtest.BashBefore("%s", "t3", "ls"), governtest.StopEvent("%s"), "suspended terminated"},
+		{"end", governtest.BashBefore("%s", "t3", "ls"), governtest.StopEvent("%s"), "computing"},
 	} {
 		for at, killed := 1, true; killed; at++ {
 			session := fmt.Sprintf("%s-%d", event.name, at)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
-	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
@@ -51,7 +50,7 @@ func TestRecord_TurnReachesLogAndLedger(t *testing.T) {
 	}
 	governtest.Flush(t, h)
 	proofs := readLedger(t, n)
-	want := "computing!FATE_VIOLATION computing=done computing=failed suspended terminated"
+	want := "computing!FATE_VIOLATION computing=done computing=failed terminated computing"
 	if got := summarize(proofs); got != want {
 		t.Fatalf("the ledger has\n%s, want\n%s", got, want)
 	}
@@ -78,7 +77,7 @@ func TestRecord_TurnReachesLogAndLedger(t *testing.T) {
 		{effect.Deny, "", 1},
 		{effect.Allow, store.ResultDone, 1},
 		{effect.Allow, store.ResultFailed, 1},
-		{effect.Allow, store.ResultUnknown, 1},
+		{effect.Allow, "", 1},
 	} {
 		if r := records[i]; r.Decision != want.decision || r.Result != want.result || len(r.Proofs) != want.proofs || r.Command == "" || r.Dir != "/home/ada/shop" || r.Agent != "claude-code" {
 			t.Errorf("call %d: %+v, want %+v", i, r, want)
@@ -218,9 +217,7 @@ func TestRecord_KeepsLookalikeCallsApart(t *testing.T) {
 	} {
 		h := newManualHome(t, n.URL)
 		other := governtest.Reopen(t, h)
-		owner, err := other.OwnCalls(t.Context())
-		check.NoError(t, err)
-		t.Cleanup(func() { check.NoError(t, owner.Close()) })
+		other.OwnCalls()
 		other.Outbox().Served.Store(true)
 
 		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
@@ -318,9 +315,9 @@ func TestStoreOverdue_RecordsCallWithoutResultOnce(t *testing.T) {
 		want  string
 	}{
 		{0, ""},
-		{2 * record.OverdueAfter, "suspended"},
-		{4 * record.OverdueAfter, "suspended"},
-		{2 * record.OverdueKept, "suspended"},
+		{2 * record.OverdueAfter, "computing"},
+		{4 * record.OverdueAfter, "computing"},
+		{2 * record.OverdueKept, "computing"},
 	} {
 		record.New(h.Home).StoreOverdue(t.Context(), time.Now().Add(step.after))
 		governtest.Flush(t, h)
@@ -335,8 +332,8 @@ func TestStoreOverdue_RecordsCallWithoutResultOnce(t *testing.T) {
 	}
 }
 
-// TestResolveRefused_RecordsRefusalFromTranscript says "No" to the question of Claude Code, which sends no event then.
-func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
+// TestEnd_RecordsRefusalFromTranscript says "No" to the question of Claude Code, which sends no event then.
+func TestEnd_RecordsRefusalFromTranscript(t *testing.T) {
 	check.E2E(t)
 
 	n := startRegion(t)
@@ -353,11 +350,6 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 			t.Fatalf("the call %s gets %+v, want no opinion", call, s)
 		}
 
-		governtest.Flush(t, h) // on a busy machine, the hook may have left the first call's record
-		if err := h.ResolveRefused(t.Context(), hook.FindRefusal); err != nil || governtest.OutboxLen(t, h) != 0 {
-			t.Errorf("%s has no result yet: %v, %d records", call, err, governtest.OutboxLen(t, h))
-		}
-
 		line := fmt.Sprintf(`{"message":{"content":[{"type":"tool_result","tool_use_id":%q}]},"toolDenialKind":"user-rejected",%s}`+"\n", call, denial)
 		f, err := os.OpenFile(transcript, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 		if err != nil {
@@ -371,9 +363,7 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 		}
 
 		for range 2 { // the second one finds nothing
-			if err := h.ResolveRefused(t.Context(), hook.FindRefusal); err != nil {
-				t.Fatal(err)
-			}
+			governtest.RunHook(t, h, governtest.StopEvent("s1"))
 		}
 	}
 
@@ -382,7 +372,7 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 		results[r.Command] = r.Result
 	}
 
-	if fmt.Sprint(results) != "map[ls t1:refused ls t2:blocked ls t3:unknown]" {
+	if fmt.Sprint(results) != "map[ls t1:refused ls t2:blocked ls t3:]" {
 		t.Errorf("the log has the results %v", results)
 	}
 
@@ -397,7 +387,7 @@ func TestResolveRefused_RecordsRefusalFromTranscript(t *testing.T) {
 	}
 
 	slices.Sort(ledgers)
-	check.Equal(t, ledgers, []string{"suspended blocked", "suspended refused", "suspended unknown"})
+	check.Equal(t, ledgers, []string{"computing <nil>", "suspended blocked", "suspended refused"})
 }
 
 // TestCompareLog_DetectsChangedResultOfApprovedCall changes the result of a call whose proof was made before it ran.
@@ -405,8 +395,7 @@ func TestCompareLog_DetectsChangedResultOfApprovedCall(t *testing.T) {
 	check.E2E(t)
 
 	for result, event := range map[string]string{
-		store.ResultDone:    governtest.BashAfter("s1", "t2", governtest.AskedCommand, governtest.SuccessOutput),
-		store.ResultUnknown: governtest.StopEvent("s1"),
+		store.ResultDone: governtest.BashAfter("s1", "t2", governtest.AskedCommand, governtest.SuccessOutput),
 	} {
 		n := startRegion(t)
 		h := governtest.NewHome(t, n.URL)
@@ -592,5 +581,5 @@ func TestEndPending_KeepsLateResultFromLaterCall(t *testing.T) {
 	for _, line := range governtest.LogLines(t, home) {
 		results = append(results, line.Command+": "+line.Result)
 	}
-	check.Equal(t, results, []string{"make private: unknown", "git diff: done"})
+	check.Equal(t, results, []string{"make private: done", "git diff: done"})
 }

@@ -82,7 +82,7 @@ func ReadLogFacts(data pci.Value) LogFacts {
 		homeID:              homeID,
 		Digest:              meta.Log.Digest,
 		Result:              outbox.ResultIn(&meta),
-		Click:               click,
+		Click:               click || meta.Verdict == wire.VerdictPrompted,
 		response:            meta.Response,
 		lacksSignedApproval: isCall && !hasSignedApproval && meta.Awaits == "",
 	}
@@ -127,8 +127,8 @@ func contradictsVerdict(record *store.LogLine, verdict outcome.Verdict) bool {
 func (r *Recorder) UnsubmittedIDs() (map[string]bool, error) {
 	ids := map[string]bool{}
 	err := r.home.Store.View(func(tx *store.Tx) {
-		for _, pending := range tx.AllPending() {
-			ids[pending.Record] = true
+		for _, pending := range decodePending(tx.AllPending()) {
+			ids[pending.Record] = !pending.Overdue
 		}
 		for item := range tx.Items() {
 			ids[item.Record] = true

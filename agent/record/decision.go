@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -84,6 +85,15 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 	if err := r.countCall(tx, att); err != nil {
 		return err
 	}
+
+	// A model may reuse an ID, and the gateway matches a result by its ID alone. It is never about an overdue call then.
+	for _, older := range pendingWithSameKey(tx, att.Call) {
+		if att.Call.Event == policy.EventGateway && older.Overdue && older.Agent == att.Pending.Agent {
+			_ = forget(tx, older) // it returns no error, but keeps a call whose first step is still in the outbox
+			tx.DeletePending(older.Key, older.Record)
+		}
+	}
+
 	att.Pending.save(tx)
 	att.addToEarlierCalls(tx, att.Line.ID)
 	return outbox.CheckRoom(tx)

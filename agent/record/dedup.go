@@ -30,10 +30,6 @@ func (r *Recorder) dedupKeysOf(call *policy.Call) dedupKeys {
 	return dedupKeys{attempt: r.home.KeyedDigest("question", result+call.Dir)[:digits], result: result}
 }
 
-// endedKey returns the key of the response which says that [Recorder.EndPending] has recorded a call of a session. key
-// is the call's [pendingKey].
-func endedKey(session, key string) string { return homefile.KeyOf("ended:" + session + "\x00" + key) }
-
 // decision is what an agent is told about an attempt.
 type decision struct {
 	verdict    effect.Verdict

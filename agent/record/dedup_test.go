@@ -68,7 +68,7 @@ func TestRepeat_ConcurrentEventsAreRecordedOnce(t *testing.T) {
 			if c.verdict == effect.Deny {
 				governtest.WantRecords(t, h, 1, c.command+":"+c.log) // the turn has no session to close
 			} else { // the last decision has let it run again
-				governtest.WantRecords(t, h, 3, c.command+":"+c.log, c.command+":"+string(c.verdict)+":unknown")
+				governtest.WantRecords(t, h, 3, c.command+":"+c.log, c.command+":"+string(c.verdict)+":")
 			}
 		})
 	}
@@ -177,5 +177,5 @@ func TestRepeat_SecondProxyCallWithSameIDIsRecorded(t *testing.T) {
 	check.NoError(t, err, h.End(t.Context(), record.Session{Agent: c.Agent, ID: c.Session}))
 	check.Equal(t, first.Verdict, effect.Allow)
 	check.Equal(t, second.Verdict, effect.Allow)
-	check.Equal(t, loggedResults(t, h), []string{store.ResultDone, store.ResultUnknown})
+	check.Equal(t, loggedResults(t, h), []string{store.ResultDone, ""})
 }

@@ -48,11 +48,15 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 	var stored []store.EarlierCall
 	var complete bool
 	var first *Pending
+	repeated := map[string]bool{} // the records that a repeat of this call would share; see [isRepeat]
 
 	probe := r.newUnevaluatedAttempt(call)
 	err := r.home.Store.View(func(tx *store.Tx) {
 		stored, complete = tx.EarlierCalls(call.Session)
 		first = r.findFirstIntegration(tx, probe)
+		for _, pending := range pendingWithSameKey(tx, call) {
+			repeated[pending.Record] = !pending.Overdue && pending.belongsTo(probe.Pending.Agent, probe.Pending.Owner)
+		}
 	})
 	if err != nil {
 		return nil, fmt.Errorf("failed to read earlier calls: %w", err)
@@ -69,7 +73,7 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 
 	calls := make([]condition.EarlierCall, 0, len(stored))
 	for _, other := range stored {
-		isFirstAttempt := mayBeRepeat && other.Key == ownKey && other.Result == ""
+		isFirstAttempt := mayBeRepeat && other.Key == ownKey && repeated[other.Record]
 		isItself := isFirstAttempt || (first != nil && first.Record == other.Record)
 		if isItself || other.Result == store.ResultRefused || other.Result == store.ResultBlocked {
 			continue

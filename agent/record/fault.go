@@ -105,7 +105,7 @@ func (r *Recorder) storeFaultDenial(tx *store.Tx, att *Attempt) error {
 	// The ledger has the digest of the first line, so a second line must say that the call did not run.
 	if att.Pending.InLedger() {
 		att.writeLogLine(tx)
-		return r.completeUnreported(tx, att.Pending, store.ResultBlocked, reason)
+		return r.completeNotRun(tx, att.Pending, store.ResultBlocked, reason)
 	}
 	return r.storeWithheld(tx, att, reason, att.Line.Error)
 }

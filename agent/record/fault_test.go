@@ -21,7 +21,6 @@ func TestRecorder_ReportsDamagedStore(t *testing.T) {
 	check.ErrorIs(t, err, store.ErrDamaged)
 	_, err = r.StoreAudit(t.Context(), "bot", &wire.Audit{})
 	check.ErrorIs(t, err, store.ErrDamaged)
-	check.ErrorIs(t, r.ResolveRefused(t.Context(), nil), store.ErrDamaged)
 }
 
 func TestWithhold_StoresDenialOnceStoreWorksAgain(t *testing.T) {

@@ -30,7 +30,8 @@ type Pending struct {
 	Owner        string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
 	Transcript   string          `json:"transcript,omitempty"`
 	InputChanged bool            `json:"changed,omitempty"`       // another hook changed the input
-	Overdue      bool            `json:"overdue,omitempty"`       // it has a record; see [Recorder.StoreOverdue]
+	Overdue      bool            `json:"overdue,omitempty"`       // see [Recorder.queueDecision]
+	OtherRegion  bool            `json:"other_region,omitempty"`  // see [Recorder.EndPending]
 	Private      bool            `json:"private,omitempty"`       // the result may quote a memory
 	SendsOutput  bool            `json:"sends_output,omitempty"`  // even if the record is not a full one
 	ViolatedRule string          `json:"violated_rule,omitempty"` // rule that denies the call or requires approval
@@ -65,7 +66,8 @@ func (p *Pending) belongsTo(agentID, owner string) bool {
 	return p.Agent == agentID && p.Owner == owner
 }
 
-// InLedger reports whether the first step of the call was submitted ahead, and accepted.
+// InLedger reports whether the first step of the call was submitted ahead and accepted, or is queued in a session of its
+// own. Only the former is possible before the attempt is stored.
 func (p *Pending) InLedger() bool { return p.Session != "" }
 
 // save inserts or updates the pending call.
@@ -129,17 +131,27 @@ func (r *Recorder) pendingToolCalls() ([]*Pending, error) {
 // findPending returns the pending call whose result is reported, or nil. input is the digest of the reported input.
 //
 // Another hook may have changed the input, or the report may not have it. If no call has the input, findPending returns
-// the latest one with the ID. Without an ID, it returns the only pending call of the tool.
+// the latest one with the ID. Without an ID, it returns the only pending call of the tool, or the only one that is not
+// overdue.
 func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *Pending {
 	if candidates := pendingWithSameKey(tx, call); len(candidates) > 0 {
 		return cmp.Or(r.findByInput(candidates, call, input), candidates[len(candidates)-1])
 	}
 	if call.ID != "" {
+		// After /clear, Claude Code reports a subagent's result under the new session.
+		for _, moved := range slices.Backward(decodePending(tx.PendingWithKey(pendingKey(call)))) {
+			if call.Subagent != "" && moved.Data.Meta.Subagent == call.Subagent {
+				return moved
+			}
+		}
 		return nil
 	}
 
 	inSession := decodeToolCalls(tx.PendingIn(call.Session))
 	ofTool := slices.DeleteFunc(inSession, func(pending *Pending) bool { return pending.Tool != call.Tool })
+	if len(ofTool) > 1 {
+		ofTool = slices.DeleteFunc(ofTool, func(pending *Pending) bool { return pending.Overdue })
+	}
 	if len(ofTool) != 1 {
 		return nil
 	}
@@ -195,6 +207,11 @@ func (r *Recorder) moveToOutbox(
 	tx.Log(result)
 	tx.DeletePending(pending.Key, pending.Record)
 	tx.FinishEarlier(pending.Record, result.Result, pending.InputChanged)
+	if pending.OtherRegion {
+		tx.PutTurn(turn)
+		tx.Sync()
+		return nil
+	}
 
 	// The machine may have a new name by now. But a call in the ledger keeps the old one: its first step has
 	// opened a session in the ledger, and only the agent that opened a session may continue it.
@@ -205,8 +222,19 @@ func (r *Recorder) moveToOutbox(
 	return r.home.Outbox().Add(tx, turn, item)
 }
 
-// completeUnreported is [Recorder.Complete] for a call whose result nobody has reported.
-func (r *Recorder) completeUnreported(tx *store.Tx, pending *Pending, result, reason string) error {
-	step := pending.unreportedStep(result, reason)
-	return r.moveToOutbox(tx, tx.Turn(pending.CLI), pending, &store.LogLine{Result: result}, step)
+// completeNotRun is [Recorder.Complete] for a call that is known not to have run. Its step only suspends the session,
+// unless the ledger already has the call.
+func (r *Recorder) completeNotRun(tx *store.Tx, pending *Pending, result, reason string) error {
+	data := pending.suspendedStepData(reason)
+	if pending.InLedger() {
+		data = pending.FinalStepData()
+	}
+
+	if pending.isPrompted() && !pending.InLedger() {
+		data.Approval = ""
+		data.Meta.Rule = pending.ViolatedRule
+	}
+
+	data.Meta.Result = result
+	return r.Complete(tx, pending, &store.LogLine{Result: result}, data.Step())
 }

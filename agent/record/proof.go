@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -230,7 +231,7 @@ func (p *Pending) FinalStepData() *outbox.StepData {
 	// The call ran anyway: the hook may only observe, another hook may change the input, or the CLI may not ask. The
 	// region would deny a transition to computing, as if the call had not run.
 	case p.violatesRule():
-		data := p.suspendedStepData("a call ran even though it violates a rule")
+		data := p.suspendedStepData("a call was not stopped even though it violates a rule")
 		data.Meta.Verdict = wire.VerdictNotEnforced
 		data.Meta.Rule = p.ViolatedRule
 		return data
@@ -239,9 +240,29 @@ func (p *Pending) FinalStepData() *outbox.StepData {
 	}
 }
 
+// isPrompted reports whether the call was left to the agent CLI's prompt.
+func (p *Pending) isPrompted() bool { return p.Data.Approval == outcome.ApprovalClick }
+
+// decisionStep returns the first step of a call that has no result yet. Nobody knows the answer to a prompt, so such a
+// step claims no click, and only suspends the session: the call is recorded, and counts toward no limit.
+func (p *Pending) decisionStep() store.Step {
+	if !p.isPrompted() {
+		return p.FinalStepData().Step()
+	}
+
+	data := p.suspendedStepData("a call was left to the agent CLI's prompt")
+	data.Approval = ""
+	data.Meta.Verdict = wire.VerdictPrompted
+	data.Meta.Rule = p.ViolatedRule
+	return data.Step()
+}
+
 // resultStep returns the step that records a finished tool call.
 func (p *Pending) resultStep(logged *store.LogLine, output Text) store.Step {
 	data := p.FinalStepData()
+	if p.InLedger() && p.isPrompted() {
+		data.Meta.Approval = outcome.ApprovalClick
+	}
 	data.Meta.Result = logged.Result
 	data.Meta.TookMillis = logged.Millis
 	data.Meta.Wasted = logged.Wasted
@@ -266,33 +287,4 @@ func (p *Pending) elapsedMillis() int64 {
 // have it yet.
 func (p *Pending) violatesRule() bool {
 	return p.ViolatedRule != "" && p.Data.Approval == "" && !p.InLedger()
-}
-
-// inferResult returns the result and reason to record for a call that reported none. hasEnded is false if the call may
-// still be running. findRefusal may be nil.
-func (p *Pending) inferResult(findRefusal RefusalFinder) (result, reason string, hasEnded bool) {
-	if findRefusal != nil {
-		result = findRefusal(p.Transcript, p.Call)
-	}
-	switch result {
-	case store.ResultRefused:
-		return result, "the user rejected a tool call in the agent CLI", true
-	case store.ResultBlocked:
-		return result, "the agent CLI did not run a tool call", true
-	case store.ResultUnknown:
-		return result, "a tool call was interrupted, and may have run", true
-	}
-	return store.ResultUnknown, "no result was reported for a tool call: the user rejected it, or the CLI exited", false
-}
-
-// unreportedStep returns the step for a call without a reported result. It may or may not have run, so the step only
-// suspends the session, unless the ledger already has the call.
-func (p *Pending) unreportedStep(result, reason string) store.Step {
-	data := p.suspendedStepData(reason)
-	if p.InLedger() {
-		data = p.FinalStepData()
-	}
-
-	data.Meta.Result = result
-	return data.Step()
 }

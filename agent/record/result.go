@@ -86,7 +86,7 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 	}
 
 	if report.notRun && pending != nil {
-		return r.completeUnreported(tx, pending, store.ResultBlocked, "the application did not run a tool call")
+		return r.completeNotRun(tx, pending, store.ResultBlocked, "the application did not run a tool call")
 	}
 
 	// Some CLIs omit the input of a failed call, and the gateway never has it. A missing input does not count as
@@ -94,6 +94,14 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 	inputChanged := pending != nil && pending.Input != report.inputDigest && len(call.Input.Fields()) > 0
 	if (pending == nil || inputChanged) && report.reevaluated == nil {
 		return errNeedsRuling
+	}
+
+	// A step that is queued can't be corrected. So if another input ran, it is another call.
+	if inputChanged && pending.isQueuedHere() {
+		if err := r.completeNotRun(tx, pending, store.ResultBlocked, ""); err != nil {
+			return err
+		}
+		pending = nil
 	}
 
 	// The record must describe the input that ran.
@@ -143,7 +151,7 @@ func (r *Recorder) trustApprovedTargets(tx *store.Tx, ran *Pending) {
 }
 
 // findCallOfResult returns the pending call that a result belongs to, or nil. isDuplicate is true if there is none
-// because the result is already recorded, or [Recorder.EndPending] has recorded the call without it.
+// because the result is already recorded.
 func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending *Pending, isDuplicate bool) {
 	call := report.call
 
@@ -151,12 +159,6 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	if call.Event == policy.EventGateway {
 		pending = r.findPending(tx, call, report.inputDigest)
 		return pending, pending == nil
-	}
-
-	// This must precede findPending. If calls have no IDs, it could match an ended call's result to a later call.
-	hasEnded := tx.Response(endedKey(call.Session, pendingKey(call))).Record != ""
-	if hasEnded && len(pendingWithSameKey(tx, call)) == 0 {
-		return nil, true
 	}
 
 	if call.ID == "" || tx.Response(report.dedupKey).Record == "" {
@@ -167,6 +169,9 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	pending = r.findByInput(pendingWithSameKey(tx, call), call, report.inputDigest)
 	return pending, pending == nil
 }
+
+// isQueuedHere reports whether [Recorder.queueDecision] has sent the call's first step to the current region.
+func (p *Pending) isQueuedHere() bool { return p.Overdue && p.Request == nil && !p.OtherRegion }
 
 // replaceInput replaces everything that depends on the input with that of ran. Another hook changed the input after
 // this one had evaluated the call.

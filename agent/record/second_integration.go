@@ -38,7 +38,7 @@ func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 		return nil
 	}
 
-	for _, first := range decodePending(tx.PendingWithKey(att.Pending.Key)) {
+	for _, first := range slices.Backward(decodePending(tx.PendingWithKey(att.Pending.Key))) {
 		if !first.canBeJoinedBy(call) {
 			continue
 		}
@@ -74,6 +74,11 @@ func (r *Recorder) ConversationOf(call *policy.Call) string {
 
 // canBeJoinedBy reports whether call, which has the same ID, may be this pending call as another integration sees it.
 func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
+	// Both integrations have seen the call, and it may have run long ago. So this is another run.
+	if p.Overdue && p.Data.Meta.Second != nil {
+		return false
+	}
+
 	// Only a proxy does not know the CLI's session.
 	if call.Event != policy.EventMCP {
 		return p.CLI == call.Session
@@ -115,7 +120,7 @@ func (r *Recorder) supersedeGatewayCall(tx *store.Tx, first *Pending, call *poli
 	}
 
 	const reason = "the gateway allowed a tool call, but a hook blocked it"
-	return r.completeUnreported(tx, first, store.ResultBlocked, reason)
+	return r.completeNotRun(tx, first, store.ResultBlocked, reason)
 }
 
 // FindGatewayCall returns the pending call with the agent, session and ID of call, if the gateway has allowed it and no

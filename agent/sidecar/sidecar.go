@@ -56,7 +56,6 @@ type Sidecar struct {
 	lastJoinAt time.Time // when the last attempt to join ended
 	home       *homedir.Home
 	governor   *govern.Governor
-	owner      *os.File          // see [govern.Governor.OwnCalls]
 	agent      *connect.Instance // of a container
 }
 
@@ -173,11 +172,7 @@ func (s *Sidecar) prepareToJoin(ctx context.Context, invitation string) error {
 // background.
 func (s *Sidecar) startGovernor(ctx context.Context) {
 	s.governor = govern.New(s.home)
-
-	var err error
-	if s.owner, err = s.governor.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
-		s.Warn("calls in progress will not be recorded if this process is killed: %s", record.ExplainFault(err))
-	}
+	s.governor.OwnCalls()
 
 	// A service that restarts must get the drain lock back, so this process never holds it for long if one is
 	// installed. The same applies to the service that later takes over a local home.
@@ -385,9 +380,6 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	if s.agent != nil {
 		defer s.agent.Close()
 	}
-	if s.owner != nil {
-		defer s.owner.Close()
-	}
 
 	// Without a home there is nothing to submit, and a running service submits the outbox itself.
 	if setupErr != nil || autostart.Running(filepath.Join(s.home.Dir, settings.FileServiceLock)) != 0 {
@@ -400,6 +392,10 @@ func (s *Sidecar) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 
+	// A container's directory may end with it, so send the calls that a killed guard has left there.
+	if s.agent != nil {
+		record.New(s.home).StoreOverdue(ctx, time.Now().Add(record.OverdueAfter))
+	}
 	_, err := s.governor.Flush(ctx)
 	if errors.Is(s.simplifyError(err), errNoResponse) {
 		left, _ := s.home.Outbox().Len() // Flush has just counted them

@@ -51,6 +51,9 @@ func (e *Entry) Grant() int64 {
 // AwaitsResult reports whether the entry contains an allowed tool call that is still running (computing), so that only
 // a later step of its session can report its result. A call that was recorded after it ran carries its own result.
 func (e *Entry) AwaitsResult() bool {
+	if e.Outcome.Verdict == outcome.Recorded {
+		return e.Outcome.State == session.Suspended.String() && e.OwnResult() == ""
+	}
 	if e.Outcome.Verdict != outcome.Allowed || e.Outcome.State != session.Computing.String() {
 		return false
 	}

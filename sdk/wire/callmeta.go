@@ -15,6 +15,7 @@ const (
 	VerdictDenied      = outcome.VerdictDenied   // the call violated a rule and did not run
 	VerdictWithheld    = outcome.VerdictWithheld // not run, without a penalty: an error, a limit, or a local rule
 	VerdictNotEnforced = "not enforced"          // the call violated a rule but ran anyway
+	VerdictPrompted    = "prompted"              // the agent CLI asks its user, and has reported no answer
 )
 
 // CallMeta is the data.meta object of a step that records a tool call or model call. Ledgers retain it forever, so

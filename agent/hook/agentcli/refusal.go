@@ -66,6 +66,7 @@ type transcriptDenial struct {
 	Ended      string `json:"toolCallEnded"` // such as "stopped_during_run"
 	Permission struct {
 		Decision string `json:"decision"`
+		Source   string `json:"source"`
 	} `json:"permissionDecision"`
 }
 
@@ -75,7 +76,7 @@ func (d *transcriptDenial) refusal() Refusal {
 	switch {
 	case d.Ended != "":
 		return Interrupted
-	case d.ByPerson:
+	case d.ByPerson, d.Permission.Source == "user_reject":
 		return ByPerson
 	case d.Permission.Decision == "reject":
 		return ByCLI

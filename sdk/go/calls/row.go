@@ -148,6 +148,9 @@ func (r *Row) addApproval(e *entry.Entry) {
 	ruling := cmp.Or(e.Outcome.Ruling, &outcome.RuleDecision{})
 	r.RequestEntry = ruling.Request
 
+	if r.Verdict == outcome.Recorded {
+		r.Awaits = e.Index
+	}
 	if r.Verdict != outcome.Allowed {
 		if ruling.Request != 0 {
 			r.addRequest(e, ruling)
@@ -276,6 +279,8 @@ func describeRecordReason(meta *wire.CallMeta) string {
 	switch {
 	case meta.Fault != "":
 		return fmt.Sprintf("The agent reports a fault: %q.", format.Truncate(meta.Fault, remarkBytesMax))
+	case meta.Verdict == wire.VerdictPrompted:
+		return "The agent reports that it left the call to its CLI's prompt."
 	case meta.Verdict == wire.VerdictNotEnforced:
 		return "The agent reports that a rule forbids the call, but was not enforced."
 	default:

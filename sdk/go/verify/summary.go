@@ -116,7 +116,7 @@ func describeApproval(proven *certificate.Approval, rule string) string {
 	case outcome.ApprovalStanding:
 		return ", under a standing approval by " + signer + rule
 	case outcome.ApprovalClick:
-		return ", after an unsigned click approval" + rule
+		return ", but left to the agent CLI's prompt, whose answer is not signed" + rule
 	default:
 		return ", with an approval that is NOT IN THIS BUNDLE" + rule
 	}

@@ -22,6 +22,9 @@ func ResultOf(c *wire.Call) string {
 
 // Approval says in a few words who approved a call, or what became of its request. It returns "" if there is neither.
 func Approval(c *wire.Call) string {
+	if c.Approver == outcome.ApprovalClick { // the prompt may be open, or another hook may have answered it
+		return "CLI prompt"
+	}
 	if c.RequestState == "" {
 		return Approver(c)
 	}
@@ -209,6 +212,8 @@ func approvalDetails(c *wire.Call) string {
 		return "none yet: the agent CLI is prompting the user"
 	case c.Verdict == outcome.Held:
 		return "required, but the agent has not requested it"
+	case c.Approver == outcome.ApprovalClick && !wire.IsFinished(c.Result):
+		return "left to the agent CLI's prompt: it has not reported that the call ran"
 	case c.Approver == outcome.ApprovalClick:
 		return "not signed: the agent CLI reported that the call ran after its prompt"
 	case c.Standing:

@@ -281,7 +281,7 @@ func approvalText(ruling *outcome.RuleDecision) string {
 	text := "approved by " + cmp.Or(ruling.ApprovedBy, ruling.Approver)
 	switch ruling.Approval {
 	case outcome.ApprovalClick:
-		text = "approved by a click, as reported by an attended agent"
+		text = "left to the agent CLI's prompt, as reported by an attended agent"
 	case outcome.ApprovalStanding:
 		text += " in advance"
 	}

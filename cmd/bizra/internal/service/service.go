@@ -17,7 +17,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/agent/gateway"
@@ -49,14 +48,13 @@ type Config struct {
 
 // Service is a running service.
 type Service struct {
-	cfg       Config
-	home      *homedir.Home
-	governor  *govern.Governor // set before recording is
-	index     *callindex.Index
-	voter     *node.Node  // owned by superviseVoter while that runs; nil with a team
-	region    string      // name of the region that gets the records
-	recording atomic.Bool // the service serves hooks and submits their records
-	closers   closers.List
+	cfg      Config
+	home     *homedir.Home
+	governor *govern.Governor
+	index    *callindex.Index
+	voter    *node.Node // owned by superviseVoter while that runs; nil with a team
+	region   string     // name of the region that gets the records
+	closers  closers.List
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -151,10 +149,6 @@ func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Respons
 	current, err := s.home.Current()
 	if err != nil {
 		return calllog.Response{}, err
-	}
-	if s.recording.Load() {
-		// Without this, the log shows refused calls as waiting until the end of the turn.
-		_ = s.governor.ResolveRefused(ctx, hook.FindRefusal)
 	}
 	return calllog.Search(ctx, s.index, current, q)
 }
@@ -323,7 +317,6 @@ func (s *Service) startGovernor(ctx context.Context) error {
 		gateway.Run(ctx, home, s.governor, log)
 		return nil
 	})
-	s.recording.Store(true)
 
 	s.run(func(ctx context.Context) error {
 		err := calllog.Export(ctx, s.index, home, otlp.Config{Region: s.region, Version: s.cfg.Version, Log: log})

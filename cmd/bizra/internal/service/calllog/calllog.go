@@ -182,7 +182,8 @@ func joinLedgerVerdict(writer *callindex.Writer, row *callindex.Row, line *store
 	}
 
 	// The region only records a call that this machine has stopped for a reason of its own.
-	if row.IsStopped() && logged.MayHaveRun() {
+	isPrompted := row.Verdict == outcome.Held && row.Request == ""
+	if row.IsStopped() && !isPrompted && logged.MayHaveRun() {
 		logged.Result = wire.ResultBlocked
 	}
 
