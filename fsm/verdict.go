@@ -12,7 +12,7 @@ import (
 // the earlier call that the proof ends.
 func (m *Machine) setVerdict(eval *evaluation) {
 	out := &eval.out
-	if eval.endsRunningCall() {
+	if eval.endsCall() {
 		out.Ends = eval.parentIndex
 	}
 
@@ -49,11 +49,11 @@ func verdictOf(isAccepted bool, reason string, isEvaluated bool) outcome.Verdict
 	}
 }
 
-// endsRunningCall reports whether the proof is an accepted step that follows a running tool call, that is, a step in
-// the state computing. A branch does not end the call, because the session can still continue from it.
-func (eval *evaluation) endsRunningCall() bool {
+// endsCall reports whether the proof is an accepted step that follows a tool call, and so may report its result. An
+// allowed call leaves its session computing, and a recorded one leaves it suspended. A branch does not end the call,
+// because the session can still continue from it.
+func (eval *evaluation) endsCall() bool {
 	consumesTip := eval.out.Code == pci.Success && eval.act.name != action.SessionBranch
-	// A call that was only recorded suspends its session, and the step that closes the session may have its result.
-	closesRecorded := eval.parentState == session.Suspended.String() && eval.out.State == session.Terminated.String()
-	return consumesTip && (eval.parentState == session.Computing.String() || closesRecorded)
+	followsCall := eval.parentState == session.Computing.String() || eval.parentState == session.Suspended.String()
+	return consumesTip && followsCall
 }

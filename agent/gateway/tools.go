@@ -45,10 +45,11 @@ func (g *gateway) reportResults(x *exchange) {
 	}
 	x.reporting.Go(func() {
 		for _, r := range x.request.Results {
-			// After an error, the end of the turn records the call without a result.
+			// After an error, the call stays without a result.
 			_ = g.governor.AfterGatewayCall(context.WithoutCancel(x.r.Context()), x.toolCall(r.ID), govern.Result{
-				Failed: r.Failed,
-				Output: r.Output,
+				Failed:    r.Failed,
+				Uncertain: !r.HasStatus,
+				Output:    r.Output,
 			})
 		}
 	})

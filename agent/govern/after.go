@@ -15,10 +15,12 @@ import (
 // Result is the outcome of an allowed call.
 type Result struct {
 	Failed bool
-	NotRun bool   // the application stopped the call; set Failed too
-	Output []byte // what the tool returned, or its error; usually JSON
-	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and another if the result
-	// contains a reported injection pattern. It may be nil.
+	// Uncertain means that the integration cannot see whether the call succeeded, unless Failed is set.
+	Uncertain bool
+	NotRun    bool   // the application stopped the call; set Failed too
+	Output    []byte // what the tool returned, or its error; usually JSON
+	// Warn receives a text for the agent and its user if the agent seems to be in a loop or has run the call
+	// unchecked, and another if the result contains a reported injection pattern. It may be nil.
 	Warn func(text string)
 
 	Unread bool // the agent has read more than Output, which the integration could not pass on
@@ -70,7 +72,12 @@ func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result R
 	}
 
 	evaluate := func() (*policy.Ruling, *store.LogLine) { return p.evaluate(call, p.factsOf(call), time.Now()) }
-	outcome := record.Result{Failed: result.Failed, NotRun: result.NotRun, Output: result.Output}
+	outcome := record.Result{
+		Failed:    result.Failed,
+		Uncertain: result.Uncertain,
+		NotRun:    result.NotRun,
+		Output:    result.Output,
+	}
 	warning, err := p.recorder.Finish(ctx, call, outcome, evaluate)
 	result.warn(warning)
 	return err

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// Drain submits the outbox until the context ends, and records the calls whose results will not come. A service should
+// Drain submits the outbox until the context ends, and queues the calls whose results are overdue. A service should
 // run it. Drain calls report with an error when something fails, and with nil when it works again.
 func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 	return g.home.Outbox().Serve(ctx, outbox.Callbacks{

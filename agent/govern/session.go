@@ -54,5 +54,5 @@ func (g *Governor) End(ctx context.Context, session record.Session) error {
 	return p.recorder.End(ctx, session)
 }
 
-// OwnCalls is [record.Recorder.OwnCalls].
+// OwnCalls keeps the calls of this process apart from those of others; see [record.Recorder.OwnCalls].
 func (g *Governor) OwnCalls() { g.recorder.OwnCalls() }

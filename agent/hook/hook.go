@@ -191,6 +191,7 @@ func CallOf(e *agentcli.Event) *policy.Call {
 	if cli := agentcli.Lookup(e.CLI); cli != nil {
 		c.Agent = cli.Agent
 	}
+
 	// Claude Code notes the refusal of a subagent's call in that subagent's transcript.
 	if main, isLines := strings.CutSuffix(e.Transcript, ".jsonl"); isLines && e.Subagent != "" {
 		c.Transcript = main + "/subagents/agent-" + e.Subagent + ".jsonl"
@@ -199,7 +200,7 @@ func CallOf(e *agentcli.Event) *policy.Call {
 }
 
 func resultOf(e *agentcli.Event, a *agentcli.Response) govern.Result {
-	r := govern.Result{Failed: e.Failed, Output: e.Response, Warn: func(text string) {
+	r := govern.Result{Failed: e.Failed, Uncertain: e.Uncertain, Output: e.Response, Warn: func(text string) {
 		a.Context = strings.TrimSpace(a.Context + " " + text)
 		a.Warning = a.Context
 	}}

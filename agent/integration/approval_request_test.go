@@ -256,7 +256,7 @@ func TestRequest_EndsWhenBreakerCloses(t *testing.T) {
 }
 
 // The result of the first run is ignored, but that run must still use up its approval.
-func TestEndPending_RequiresNewApprovalForNextRun(t *testing.T) {
+func TestQueueForOldRegion_RequiresNewApprovalForNextRun(t *testing.T) {
 	check.E2E(t)
 
 	region := startRegionWithRules(t, `{name: notes, ask: {tool: mcp__shop__note}}`)
@@ -265,7 +265,7 @@ func TestEndPending_RequiresNewApprovalForNextRun(t *testing.T) {
 	region.approve(home, wantHeld(t, home, call, "notes"))
 	governtest.WantVerdict(t, home, "the approved call", call, effect.Allow)
 
-	check.NoError(t, record.New(home.Home).EndPending(t.Context()))
+	check.NoError(t, record.New(home.Home).QueueForOldRegion(t.Context()))
 	check.NoError(t, governtest.Reopen(t, home).After(t.Context(), call, govern.Result{}))
 
 	governtest.WantVerdict(t, home, "the next run", call, effect.Deny)

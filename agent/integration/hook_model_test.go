@@ -137,7 +137,7 @@ func (d *desk) play(m move) {
 		record.New(d.home.Home).StoreOverdue(ctx, time.Now().Add(2*record.OverdueAfter))
 	case m.kind == "move" && d.region+1 < len(d.regions): // joins a team, or leaves it for another
 		next := d.regions[d.region+1]
-		check.NoError(d.t, record.New(d.home.Home).EndPending(ctx))
+		check.NoError(d.t, record.New(d.home.Home).QueueForOldRegion(ctx))
 		_, err := d.home.Move(ctx, fmt.Sprint("r", d.region), fmt.Sprint("r", d.region+1), func(c *settings.Config) { c.Nodes = []string{next.URL} })
 		check.NoError(d.t, err)
 		d.home.Close()

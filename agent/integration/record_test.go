@@ -566,13 +566,13 @@ func TestConversation_IsFoundIfNameLooksLikeSecret(t *testing.T) {
 }
 
 // Gemini CLI and Copilot send no call IDs.
-func TestEndPending_KeepsLateResultFromLaterCall(t *testing.T) {
+func TestQueueForOldRegion_KeepsLateResultFromLaterCall(t *testing.T) {
 	home := startRegionWithRules(t, asksLarge).newWorkstation()
 	earlier := governtest.ShellCall(t, "", "make private")
 	later := governtest.ShellCall(t, "", "git diff")
 
 	governtest.WantVerdict(t, home, "the earlier call", earlier, effect.Allow)
-	check.NoError(t, record.New(home.Home).EndPending(t.Context()))
+	check.NoError(t, record.New(home.Home).QueueForOldRegion(t.Context()))
 	governtest.WantVerdict(t, home, "the later call", later, effect.Allow)
 	check.NoError(t, home.After(t.Context(), earlier, govern.Result{}))
 	check.NoError(t, home.After(t.Context(), later, govern.Result{}))

@@ -49,6 +49,8 @@ type chainState struct {
 	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
 	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
 
+	Attempted bool `json:"attempted,omitempty"` // a call of the session has been signed for this region
+
 	Tries    int           `json:"tries,omitempty"`    // re-signed rounds since the last finished item
 	Replaced []uint64      `json:"replaced,omitempty"` // items that get a stand-in
 	Fallback fallbackState `json:"fallback,omitempty"`
@@ -288,6 +290,10 @@ func (sub *submitter) signItem(queue *sessionQueue, item *roundItem, key *pci.Pr
 		// The region did accept the call, although no receipt arrived in time. So end the call's session with the
 		// result that it did not run, instead of recording a denial.
 		return signer.addEnvelope(stepID{Seq: item.Seq}, notRunStep(item.Step))
+	case item.Effects != nil && queue.Attempted && queue.chain.Ahead().Head == "":
+		// The region has denied the call after this machine let it run, for example because a rule has changed. A
+		// denied step opens no session, so no step can follow it.
+		return signer.addEnvelope(stepID{Seq: item.Seq}, ranAnywayStep(item.Item))
 	case queue.unattended && item.claimsClick():
 		return errors.New("the call was approved with a click, but the agent is not registered as attended " +
 			"in this region")
@@ -333,6 +339,7 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	_, err = chain.Sign(next, func(payload *client.Payload) (*client.Proof, error) {
 		proof, err := s.signPayload(payload, attachments)
 		if err == nil && step.To == StateComputing {
+			s.queue.Attempted = true
 			s.queue.rememberResult(proof, parseCallResult(stored))
 		}
 		return proof, err

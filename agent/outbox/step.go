@@ -102,9 +102,26 @@ func notRunStep(denial store.Step) store.Step {
 	return (&StepData{To: StateTerminated, Meta: meta}).Step()
 }
 
+// ranAnywayStep returns a step that records the result in an item as a call of its own; see [store.Item.Effects].
+func ranAnywayStep(item *store.Item) store.Step {
+	original, _ := pci.Parse(item.Step.Data, pci.Limits{}) // an error loses only the meta
+	meta := wire.ReadCallMeta(original)
+	meta.Verdict = wire.VerdictNotEnforced
+
+	// An erasure of the call's conversation would not find this step, so it gets no attachments.
+	data := StepData{
+		To:      StateSuspended,
+		Reason:  "a call ran before the region denied it",
+		Tool:    item.Tool,
+		Effects: item.Effects,
+		Meta:    meta,
+	}
+	return data.Step()
+}
+
 // callResult is the result of a call, which the next step of its session reports.
 type callResult struct {
-	Result string `json:"result"`           // done, failed, or "" if nobody has reported one
+	Result string `json:"result"`           // done, failed, or "" if nobody has reported either
 	Flawed bool   `json:"flawed,omitempty"` // a model response is truncated, or has invalid tool arguments
 }
 

@@ -50,6 +50,14 @@ func logDigest(active *settings.Settings, line *store.LogLine) string {
 	return active.KeyedDigest("log", string(homefile.Marshal(fields)))[:logDigestDigits]
 }
 
+// extendLogDigest returns a digest that covers ran as well. It returns the result of [logDigest] itself if ran is nil.
+func extendLogDigest(active *settings.Settings, digest string, ran *store.Rewrite) string {
+	if ran == nil {
+		return digest
+	}
+	return active.KeyedDigest("log", digest+string(homefile.Marshal(ran)))[:logDigestDigits]
+}
+
 // LogFacts has the facts about a log record that a proof contains.
 type LogFacts struct {
 	ID       string // of the record
@@ -95,8 +103,14 @@ func (l LogFacts) mayHaveRun() bool {
 
 // Compare returns the name of the first part of a log record that differs from its proof, or "" if they agree.
 func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
+	// A proof without a result was made before the call ran, so it cannot cover a change of the input.
+	digest := logDigest(r.home.Settings, record)
+	if proof.Result != "" {
+		digest = extendLogDigest(r.home.Settings, digest, record.Ran)
+	}
+
 	switch {
-	case proof.ID != record.ID || proof.Digest != logDigest(r.home.Settings, record):
+	case proof.ID != record.ID || proof.Digest != digest:
 		return "call or decision"
 	// The digest does not cover an overruling decision, so a call that ran could be made to look denied.
 	case record.Overruled != nil && (record.Decision != effect.Deny || proof.mayHaveRun()):

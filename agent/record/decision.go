@@ -85,18 +85,22 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 	if err := r.countCall(tx, att); err != nil {
 		return err
 	}
-
-	// A model may reuse an ID, and the gateway matches a result by its ID alone. It is never about an overdue call then.
-	for _, older := range pendingWithSameKey(tx, att.Call) {
-		if att.Call.Event == policy.EventGateway && older.Overdue && older.Agent == att.Pending.Agent {
-			_ = forget(tx, older) // it returns no error, but keeps a call whose first step is still in the outbox
-			tx.DeletePending(older.Key, older.Record)
-		}
+	if att.Call.Event == policy.EventGateway {
+		att.forgetOverdueWithSameID(tx)
 	}
-
 	att.Pending.save(tx)
 	att.addToEarlierCalls(tx, att.Line.ID)
 	return outbox.CheckRoom(tx)
+}
+
+// forgetOverdueWithSameID forgets the agent's overdue calls with the ID of the attempt. A model may reuse an ID, and
+// the gateway matches a result by its ID alone. So a repeated result of the new call would complete the old one.
+func (att *Attempt) forgetOverdueWithSameID(tx *store.Tx) {
+	for _, older := range pendingWithSameKey(tx, att.Call) {
+		if older.Overdue && older.Agent == att.Pending.Agent {
+			older.forget(tx)
+		}
+	}
 }
 
 // isAlreadyRequested reports whether an earlier attempt has requested the approval that this one waits for.

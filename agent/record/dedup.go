@@ -55,8 +55,8 @@ func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision)
 		return true
 	}
 
-	// If the earlier call is already recorded, with its result or as overdue, this decision lets it run again. And if
-	// another agent or process sent it, these are two calls that happen to have one ID.
+	// If the earlier call has a result or is overdue, this decision lets it run again. And if another agent or process
+	// sent it, these are two calls that happen to have one ID.
 	earlier := readPending(tx, att.Pending.Key, last.Record)
 	return earlier != nil && !earlier.Overdue && earlier.belongsTo(att.Pending.Agent, att.Pending.Owner)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/injection"
@@ -31,7 +32,7 @@ type Pending struct {
 	Transcript   string          `json:"transcript,omitempty"`
 	InputChanged bool            `json:"changed,omitempty"`       // another hook changed the input
 	Overdue      bool            `json:"overdue,omitempty"`       // see [Recorder.queueDecision]
-	OtherRegion  bool            `json:"other_region,omitempty"`  // see [Recorder.EndPending]
+	OtherRegion  bool            `json:"other_region,omitempty"`  // see [Recorder.QueueForOldRegion]
 	Private      bool            `json:"private,omitempty"`       // the result may quote a memory
 	SendsOutput  bool            `json:"sends_output,omitempty"`  // even if the record is not a full one
 	ViolatedRule string          `json:"violated_rule,omitempty"` // rule that denies the call or requires approval
@@ -66,8 +67,8 @@ func (p *Pending) belongsTo(agentID, owner string) bool {
 	return p.Agent == agentID && p.Owner == owner
 }
 
-// InLedger reports whether the first step of the call was submitted ahead and accepted, or is queued in a session of its
-// own. Only the former is possible before the attempt is stored.
+// InLedger reports whether the call's first step has a session of its own: the region has accepted it ahead of the
+// call, or [Recorder.queueDecision] has queued it.
 func (p *Pending) InLedger() bool { return p.Session != "" }
 
 // save inserts or updates the pending call.
@@ -78,6 +79,21 @@ func (p *Pending) save(tx *store.Tx) {
 		row.Offered = p.Tool
 	}
 	tx.PutPending(row)
+}
+
+// forget deletes a call that is in the ledger, so that no result can complete it. It also deletes the tip of the call's
+// session, unless the outbox still needs it.
+func (p *Pending) forget(tx *store.Tx) {
+	tx.DeletePending(p.Key, p.Record)
+	if !tx.HasItems(p.Agent, p.Session) {
+		tx.DeleteChain(p.Session)
+	}
+}
+
+// ageAt returns how far the time of the call is from now, in either direction, because the clock may have been set back.
+func (p *Pending) ageAt(now time.Time) time.Duration {
+	began, _ := time.Parse(store.TimeLayout, p.At) // an invalid time is long ago
+	return now.Sub(began).Abs()
 }
 
 // decodePending decodes stored calls. It skips the rows that another program has damaged, whose results are then
@@ -138,13 +154,7 @@ func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *P
 		return cmp.Or(r.findByInput(candidates, call, input), candidates[len(candidates)-1])
 	}
 	if call.ID != "" {
-		// After /clear, Claude Code reports a subagent's result under the new session.
-		for _, moved := range slices.Backward(decodePending(tx.PendingWithKey(pendingKey(call)))) {
-			if call.Subagent != "" && moved.Data.Meta.Subagent == call.Subagent {
-				return moved
-			}
-		}
-		return nil
+		return findSubagentCall(tx, call)
 	}
 
 	inSession := decodeToolCalls(tx.PendingIn(call.Session))
@@ -156,6 +166,17 @@ func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *P
 		return nil
 	}
 	return ofTool[0]
+}
+
+// findSubagentCall returns the pending call with the ID and the subagent of a result, in any session, or nil. After
+// /clear, Claude Code reports a subagent's result under the new session.
+func findSubagentCall(tx *store.Tx, call *policy.Call) *Pending {
+	for _, pending := range slices.Backward(decodePending(tx.PendingWithKey(pendingKey(call)))) {
+		if call.Subagent != "" && pending.Data.Meta.Subagent == call.Subagent {
+			return pending
+		}
+	}
+	return nil
 }
 
 // findByInput returns the latest candidate with an input, or nil. It prefers one of the same agent and process.
@@ -199,7 +220,7 @@ func (r *Recorder) moveToOutbox(
 	turn.Calls++
 	if result.Result == store.ResultFailed {
 		turn.Failed++
-	} else if result.Result != store.ResultDone {
+	} else if !wire.IsFinished(result.Result) {
 		turn.Unknown++
 	}
 
@@ -207,7 +228,10 @@ func (r *Recorder) moveToOutbox(
 	tx.Log(result)
 	tx.DeletePending(pending.Key, pending.Record)
 	tx.FinishEarlier(pending.Record, result.Result, pending.InputChanged)
+
+	// The result must not tell the current region about a call of the previous one.
 	if pending.OtherRegion {
+		pending.forget(tx)
 		tx.PutTurn(turn)
 		tx.Sync()
 		return nil
@@ -219,6 +243,11 @@ func (r *Recorder) moveToOutbox(
 	if !pending.InLedger() {
 		item.Agent = settings.AgentIDOnMachine(item.Agent, r.home.Config.Name)
 	}
+
+	// The region may deny a queued decision, although its call has run.
+	if pending.Overdue && wire.IsFinished(result.Result) {
+		item.Effects = pending.Data.Effects
+	}
 	return r.home.Outbox().Add(tx, turn, item)
 }
 
@@ -228,11 +257,6 @@ func (r *Recorder) completeNotRun(tx *store.Tx, pending *Pending, result, reason
 	data := pending.suspendedStepData(reason)
 	if pending.InLedger() {
 		data = pending.FinalStepData()
-	}
-
-	if pending.isPrompted() && !pending.InLedger() {
-		data.Approval = ""
-		data.Meta.Rule = pending.ViolatedRule
 	}
 
 	data.Meta.Result = result

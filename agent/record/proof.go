@@ -219,6 +219,13 @@ func (p *Pending) suspendedStepData(reason string) *outbox.StepData {
 	data := p.Data
 	data.To = outbox.StateSuspended
 	data.Reason = reason
+
+	// The call has not been seen to run, so nothing shows that anybody has answered its prompt with Yes.
+	if p.isPrompted() {
+		data.Approval = ""
+		data.Meta.Verdict = wire.VerdictPrompted
+		data.Meta.Rule = p.ViolatedRule
+	}
 	return &data
 }
 
@@ -243,18 +250,13 @@ func (p *Pending) FinalStepData() *outbox.StepData {
 // isPrompted reports whether the call was left to the agent CLI's prompt.
 func (p *Pending) isPrompted() bool { return p.Data.Approval == outcome.ApprovalClick }
 
-// decisionStep returns the first step of a call that has no result yet. Nobody knows the answer to a prompt, so such a
-// step claims no click, and only suspends the session: the call is recorded, and counts toward no limit.
+// decisionStep returns the first step of a call that has no result yet.
 func (p *Pending) decisionStep() store.Step {
-	if !p.isPrompted() {
-		return p.FinalStepData().Step()
+	// An allowed step would count toward limits, even if the answer to the prompt is No.
+	if p.isPrompted() {
+		return p.suspendedStepData("a call was left to the agent CLI's prompt").Step()
 	}
-
-	data := p.suspendedStepData("a call was left to the agent CLI's prompt")
-	data.Approval = ""
-	data.Meta.Verdict = wire.VerdictPrompted
-	data.Meta.Rule = p.ViolatedRule
-	return data.Step()
+	return p.FinalStepData().Step()
 }
 
 // resultStep returns the step that records a finished tool call.

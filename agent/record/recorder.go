@@ -1,8 +1,8 @@
 // Package record records each tool call exactly once, in both the local log and the outbox for the ledger.
 //
 // An [Attempt] is a single request to evaluate a call. The [Recorder] stores it with its verdict in one transaction.
-// Denials go to the outbox; other calls remain [Pending] until a second transaction stores the result. A prompt result
-// shares one entry with its decision, and a late one is appended to it; see [Recorder.queueDecision]. Duplicate
+// Denials go to the outbox; other calls remain [Pending] until a second transaction stores the result. A quick call has
+// one entry with its decision and its result. A late result gets a second one; see [Recorder.queueDecision]. Duplicate
 // messages, overlapping integrations and killed processes never lose or duplicate a stored record, but a crash of the
 // machine may lose a pending call. [Recorder.CompareLog] detects later changes to the log.
 //

@@ -1,21 +1,41 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
+	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Result is the outcome of an allowed tool call.
 type Result struct {
-	Failed bool
-	NotRun bool   // the application stopped the call
-	Output []byte // what the tool returned, or its error; usually JSON
+	Failed    bool
+	Uncertain bool   // without Failed, the call may still have failed
+	NotRun    bool   // the application stopped the call
+	Output    []byte // what the tool returned, or its error; usually JSON
 }
+
+// name returns the value of [store.LogLine.Result] for a call that ran.
+func (result Result) name() string {
+	switch {
+	case result.Failed:
+		return store.ResultFailed
+	case result.Uncertain:
+		return store.ResultReturned
+	default:
+		return store.ResultDone
+	}
+}
+
+// uncheckedWarning is for the result of an agent CLI's call that the guard has never seen.
+const uncheckedWarning = "bizra: this call ran without being checked, so the guard may be off. " +
+	"An edit to the agent CLI's list of hooks can cause that. Run `bizra up` in a terminal to repair it."
 
 // resultReport is a reported result, with all that is too slow to compute while the store is locked.
 type resultReport struct {
@@ -24,7 +44,7 @@ type resultReport struct {
 	inputDigest string // see [Recorder.inputDigest]
 	observation observation
 	output      Text
-	notRun      bool
+	result      Result
 	reevaluated *Attempt // the call with the input that ran; nil unless [errNeedsRuling] has asked for it
 
 	warning string // [Recorder.storeResult] sets it
@@ -34,7 +54,7 @@ type resultReport struct {
 var errNeedsRuling = errors.New("the call must be evaluated first")
 
 // Finish records the result of a tool call durably, unless that is recorded already. It returns a warning if the agent
-// seems to be in a loop.
+// seems to be in a loop, or if an agent CLI has run the call without asking the guard.
 //
 // In the rare case that no attempt had the input that ran, Finish calls evaluate for the call's effects.
 func (r *Recorder) Finish(
@@ -46,9 +66,9 @@ func (r *Recorder) Finish(
 		inputDigest: r.inputDigest(call),
 		observation: observeResult(call, result),
 		output:      NewText(r.home.Settings, result.Output, false),
-		notRun:      result.NotRun,
+		result:      result,
 	}
-	storeResult := func(tx *store.Tx) error { return r.storeResult(tx, report, result.Output) }
+	storeResult := func(tx *store.Tx) error { return r.storeResult(tx, report) }
 
 	err = r.home.Store.Update(ctx, storeResult)
 	// Evaluating is too slow to do while the store is locked, so it happens between two transactions.
@@ -77,7 +97,7 @@ func (r *Recorder) newAttemptAfterRun(call *policy.Call, ruled *policy.Ruling, l
 }
 
 // storeResult finds the call of a result and moves it to the outbox, unless the result is already recorded.
-func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte) error {
+func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 	call := report.call
 	pending, isDuplicate := r.findCallOfResult(tx, report)
 	if isDuplicate {
@@ -85,7 +105,7 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 		return nil
 	}
 
-	if report.notRun && pending != nil {
+	if report.result.NotRun && pending != nil {
 		return r.completeNotRun(tx, pending, store.ResultBlocked, "the application did not run a tool call")
 	}
 
@@ -96,50 +116,66 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 		return errNeedsRuling
 	}
 
-	// A step that is queued can't be corrected. So if another input ran, it is another call.
-	if inputChanged && pending.isQueuedHere() {
-		if err := r.completeNotRun(tx, pending, store.ResultBlocked, ""); err != nil {
-			return err
-		}
-		pending = nil
-	}
-
 	// The record must describe the input that ran.
-	line := &store.LogLine{Result: store.ResultDone}
+	line := &store.LogLine{Result: report.result.name()}
 	switch {
 	case pending == nil:
 		// The integration did not ask first, or the machine has crashed since.
-		pending = report.reevaluated.Pending
-		tx.Log(report.reevaluated.Line)
-		report.reevaluated.addToEarlierCalls(tx, pending.Record)
+		pending = report.reevaluated.logAsNewCall(tx)
+		if call.PerTurn {
+			report.warning = uncheckedWarning
+		}
+	case inputChanged && pending.InLedger() && !pending.OtherRegion:
+		// A step in the ledger cannot be corrected, so what ran becomes another call.
+		if err := r.completeNotRun(tx, pending, store.ResultBlocked, ""); err != nil {
+			return err
+		}
+		report.reevaluated.Pending.takeOverFrom(pending)
+		pending = report.reevaluated.logAsNewCall(tx)
 	case inputChanged:
+		line.Ran = report.reevaluated.toRewrite()
 		pending.replaceInput(report.reevaluated.Pending)
-		line.Ran = report.reevaluated.Line.Input
+		pending.Data.Meta.Log.Digest = extendLogDigest(r.home.Settings, pending.Data.Meta.Log.Digest, line.Ran)
 	}
 
 	// Override the configured way to record the output: one that may quote a memory is never sent, and that of a
 	// disclosed change is sent even without full records.
 	switch {
 	case pending.Private:
-		report.output = NewText(r.home.Settings, output, true)
+		report.output = NewText(r.home.Settings, report.result.Output, true)
 	case pending.SendsOutput && r.home.Config.Record != settings.RecordFull:
-		report.output = newFullText(r.home.Settings, output, false)
+		report.output = newFullText(r.home.Settings, report.result.Output, false)
 	}
 
 	turn := tx.Turn(call.Session)
 	line.Wasted = report.observation.addTo(turn)
 	line.Millis = pending.elapsedMillis()
 	line.Approval = pending.Data.Approval
-	if report.observation.failed {
-		line.Result = store.ResultFailed
-	}
-	report.warning = loopWarning(turn, call.Tool)
+	report.warning = cmp.Or(report.warning, loopWarning(turn, call.Tool))
 	r.trustApprovedTargets(tx, pending)
 
 	if call.ID != "" {
 		tx.PutResponse(report.dedupKey, store.Response{Record: pending.Record})
 	}
 	return r.moveToOutbox(tx, turn, pending, line, pending.resultStep(line, report.output))
+}
+
+// logAsNewCall adds the attempt of a call that has already run to the log, and returns its pending call.
+func (att *Attempt) logAsNewCall(tx *store.Tx) *Pending {
+	tx.Log(att.Line)
+	att.addToEarlierCalls(tx, att.Pending.Record)
+	return att.Pending
+}
+
+// toRewrite describes the attempt as the call that ran in place of another one.
+func (att *Attempt) toRewrite() *store.Rewrite {
+	return &store.Rewrite{
+		Command: att.Line.Command,
+		Input:   att.Line.Input,
+		Effects: att.Line.Effects,
+		Main:    att.Line.Main,
+		Rule:    att.Pending.ViolatedRule,
+	}
 }
 
 // trustApprovedTargets makes the untrusted targets of an approved call count as trusted, if it ran with the approved
@@ -170,8 +206,25 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	return pending, pending == nil
 }
 
-// isQueuedHere reports whether [Recorder.queueDecision] has sent the call's first step to the current region.
-func (p *Pending) isQueuedHere() bool { return p.Overdue && p.Request == nil && !p.OtherRegion }
+// takeOverFrom marks the call as the one that another hook ran in place of original, which is in the ledger.
+func (p *Pending) takeOverFrom(original *Pending) {
+	p.InputChanged = true
+	if original.promptCovers(p) {
+		p.Data.Approval = outcome.ApprovalClick
+	}
+
+	// The region has counted the original toward its limits, and must not count this call as well.
+	if original.Request != nil {
+		p.Data.To = outbox.StateSuspended
+		p.Data.Reason = "another hook changed the input of an allowed call"
+	}
+}
+
+// promptCovers reports whether the call's prompt was also about ran, the input that another hook put in its place. An
+// agent CLI shows that input at its prompt, but with the rule that matched the original.
+func (p *Pending) promptCovers(ran *Pending) bool {
+	return p.isPrompted() && p.ViolatedRule == ran.ViolatedRule
+}
 
 // replaceInput replaces everything that depends on the input with that of ran. Another hook changed the input after
 // this one had evaluated the call.
@@ -190,8 +243,8 @@ func (p *Pending) replaceInput(ran *Pending) {
 	p.Data.Cleared = ran.Data.Cleared
 	p.Data.Amounts = ran.Data.Amounts
 
-	p.ViolatedRule = ran.ViolatedRule
-	if p.ViolatedRule != "" {
-		p.Data.Approval = "" // a person approved another input
+	if ran.ViolatedRule != "" && !p.promptCovers(ran) {
+		p.Data.Approval = "" // it was for another input
 	}
+	p.ViolatedRule = ran.ViolatedRule
 }

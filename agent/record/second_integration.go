@@ -74,7 +74,7 @@ func (r *Recorder) ConversationOf(call *policy.Call) string {
 
 // canBeJoinedBy reports whether call, which has the same ID, may be this pending call as another integration sees it.
 func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
-	// Both integrations have seen the call, and it may have run long ago. So this is another run.
+	// Two integrations have already seen the call, and it may have run long ago. So a new attempt is another run.
 	if p.Overdue && p.Data.Meta.Second != nil {
 		return false
 	}

@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/agent/policy"
@@ -36,33 +37,36 @@ func (r *Recorder) endTurn(ctx context.Context, session Session) error {
 		return err
 	}
 	for _, pending := range decodeToolCalls(rows) {
-		// A transcript is slow to read, so it is searched again only for the answer to bizra's own prompt.
-		if pending.Overdue && !pending.isPrompted() {
-			continue
-		}
-		if err := r.updateIfPending(ctx, pending, r.refusalOrDecision(pending, session.Refused)); err != nil {
+		if err := r.queueRefusalOrDecision(ctx, pending, session.Refused); err != nil {
 			return err
 		}
 	}
 	return r.closeTurn(ctx, session)
 }
 
-// refusalOrDecision returns the change that records a call's refusal, if there is evidence of one, and otherwise its
-// decision. find may be nil.
-func (r *Recorder) refusalOrDecision(seen *Pending, find RefusalFinder) func(*store.Tx, *Pending) error {
-	result := ""
-	if find != nil {
-		result = find(seen.Transcript, seen.Call)
+// queueRefusalOrDecision handles a call that has no result at the end of a turn. It records the call's refusal if there
+// is evidence of one, and otherwise queues its decision. findRefusal may be nil.
+func (r *Recorder) queueRefusalOrDecision(ctx context.Context, seen *Pending, findRefusal RefusalFinder) error {
+	// A transcript is slow to read, so it is searched again only for the answer to bizra's own prompt.
+	if seen.Overdue && !seen.isPrompted() {
+		return nil
 	}
-	// A subagent's prompt outlasts the turn, so it waits for its answer or the timer.
-	if result == "" && seen.isPrompted() && seen.Data.Meta.Subagent != "" {
-		return func(*store.Tx, *Pending) error { return nil }
+
+	refusal := ""
+	if findRefusal != nil {
+		refusal = findRefusal(seen.Transcript, seen.Call)
 	}
-	if result == "" {
-		return r.queueDecision
-	}
-	return func(tx *store.Tx, pending *Pending) error {
-		return r.completeNotRun(tx, pending, result, "the agent CLI did not run a tool call")
+
+	switch {
+	case refusal != "":
+		return r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
+			return r.completeNotRun(tx, pending, refusal, "the agent CLI did not run a tool call")
+		})
+	// A subagent's prompt usually outlasts the turn. It waits for the timer, so that a Yes is still one allowed entry.
+	case seen.isPrompted() && seen.Data.Meta.Subagent != "":
+		return nil
+	default:
+		return r.updateIfPending(ctx, seen, r.queueDecision)
 	}
 }
 
@@ -128,42 +132,37 @@ func (r *Recorder) OwnCalls() { r.owner = store.NewID() }
 const (
 	OverdueAfter = 10 * time.Minute   // as long as a second integration can share a receipt
 	OverdueKept  = 7 * 24 * time.Hour // then no result is expected any more
+	overdueMax   = 1000               // calls that are kept for longer than OverdueAfter
 )
 
-// StoreOverdue queues the decisions of the calls that have had no result for [OverdueAfter], and forgets the calls
-// after [OverdueKept]. A killed agent reports neither the result nor the end of its turn. After an error, the next run
-// finds the call again.
+// StoreOverdue queues the decisions of the calls that have had no result for [OverdueAfter], because a killed agent
+// reports neither a result nor the end of its turn. It keeps the latest [overdueMax] such calls for [OverdueKept], and
+// forgets the others. After an error, the next run finds the call again.
 func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 
 	calls, _ := r.pendingToolCalls()
-	for _, seen := range calls {
-		began, _ := time.Parse(store.TimeLayout, seen.At) // an invalid time is long ago
-		age := now.Sub(began).Abs()
+	overdue := slices.DeleteFunc(calls, func(pending *Pending) bool { return pending.ageAt(now) <= OverdueAfter })
 
+	for i, seen := range overdue {
+		isExcess := len(overdue)-i > overdueMax
 		switch {
-		case !seen.InLedger() && age > OverdueAfter:
+		case !seen.InLedger():
 			_ = r.updateIfPending(ctx, seen, r.queueDecision)
-		case seen.InLedger() && age > OverdueKept:
-			_ = r.updateIfPending(ctx, seen, forget)
+		case isExcess || seen.ageAt(now) > OverdueKept:
+			_ = r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
+				pending.forget(tx)
+				return nil
+			})
 		}
 	}
 }
 
-// forget deletes a pending call and the tip of its session, unless its first step still waits in the outbox.
-func forget(tx *store.Tx, pending *Pending) error {
-	if !tx.HasItems(pending.Agent, pending.Session) {
-		tx.DeletePending(pending.Key, pending.Record)
-		tx.DeleteChain(pending.Session)
-	}
-	return nil
-}
-
-// EndPending queues the decision of each pending tool call. A result that the call reports later goes only to the log.
-// Call it before the home changes regions, so that the new region receives no earlier calls. The error may match
-// [outbox.ErrFull].
-func (r *Recorder) EndPending(ctx context.Context) error {
+// QueueForOldRegion queues the decision of each pending tool call. A result that the call reports later goes only to
+// the log. Call it before the home changes regions, so that the new region receives no earlier calls. The error may
+// match [outbox.ErrFull].
+func (r *Recorder) QueueForOldRegion(ctx context.Context) error {
 	return r.home.Store.Update(ctx, func(tx *store.Tx) error {
 		for _, pending := range decodeToolCalls(tx.AllPending()) {
 			pending.OtherRegion = true

@@ -19,12 +19,13 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Waste detection labels the calls of a turn that made no progress. It records and warns, and never affects a verdict.
+// Waste detection labels the calls of a turn that made no progress. It records and warns, and never changes a verdict or a
+// result.
 
 // Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted
 // in a proof.
 const (
-	wastedFailedCheck = "failed check" // a check failed, although its command reported no failure
+	wastedFailedCheck = "failed check" // the output suggests that a check failed, although no failure was reported
 	wastedRepeated    = "repeated"     // an earlier call had the same input and the same result
 	wastedReverted    = "reverted"     // an edit undoes an earlier one
 )
@@ -108,17 +109,16 @@ func isCheckCommand(simple string) bool {
 
 // observation is what waste detection keeps of a call and its result. A mark is a short digest.
 type observation struct {
-	failed, failedCheck bool
-	callMark            []byte // mark of the call with its result
-	editMark, undoMark  []byte // marks of an edit and of its opposite; nil for other calls
+	failedCheck        bool
+	callMark           []byte // mark of the call with its result
+	editMark, undoMark []byte // marks of an edit and of its opposite; nil for other calls
 }
 
 // observeResult computes the marks by which a later call is recognized as a repeat of this one, or as undoing its edit.
 func observeResult(call *policy.Call, result Result) observation {
 	input := readToolInput(call.Input)
 	seen := observation{failedCheck: !result.Failed && isFailedCheck(input.command, result.Output)}
-	seen.failed = result.Failed || seen.failedCheck
-	if !seen.failed && input.before != input.after {
+	if !result.Failed && input.before != input.after {
 		seen.editMark = computeMark(nil, input.file, input.before, input.after)
 		seen.undoMark = computeMark(nil, input.file, input.after, input.before)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/internal/lineio"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
@@ -405,7 +406,12 @@ func (s *server) handleFinish(ctx context.Context, sess *session, req *request) 
 	done = s.startWorker(s.recordSlots, req.size, []chan struct{}{sess.lastReport, c.last}, func() {
 		if c.allowed == nil {
 			s.Warn(notRunning, req.call.ID)
-		} else if err := s.After(ctx, &c.allowed.call, req.result); err != nil {
+			return
+		}
+
+		// The adapters for the Claude Agent SDK pass on the results of Claude Code.
+		req.result.Uncertain = agentcli.IsUncertainInClaude(c.allowed.call.Tool, req.result.Output)
+		if err := s.After(ctx, &c.allowed.call, req.result); err != nil {
 			s.Warn("failed to record the result of call %.40q: %s", req.call.ID, record.ExplainFault(err))
 		}
 	}, func() {

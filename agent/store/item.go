@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Kinds of items.
 const (
-	ItemCall     = "call"     // a call that ran, or whose result is unknown
+	ItemCall     = "call"     // the decision or the result of a call that was not denied, or both
 	ItemDenied   = "denied"   // a call that a rule denied, or that needs an approval
 	ItemWithheld = "withheld" // a call that did not run because the hook failed
 	ItemInDoubt  = "in-doubt" // a call that did not run for lack of a receipt; its session may have its first step
@@ -34,6 +35,9 @@ type Item struct {
 	Request string `json:"request,omitempty"` // id of the call, if its step asks for an approval
 	Tier    string `json:"tier,omitempty"`    // of the budget, if the item opens its session
 	Step    Step   `json:"step,omitzero"`
+
+	// Effects is set if Step has only the result of a call that ran before the region had evaluated it.
+	Effects []effect.Effect `json:"effects,omitzero"`
 
 	Spent  budget.Amount `json:"spent,omitzero"` // data.spent of the step
 	Serial Serial        `json:"serial,omitzero"`

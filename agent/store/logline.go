@@ -16,11 +16,11 @@ import (
 
 // Results of a tool call.
 const (
-	ResultDone    = "done"
-	ResultFailed  = "failed"
-	ResultUnknown = "unknown" // no result was reported, for example because the CLI ended
-	ResultRefused = "refused" // the user refused the call in the agent CLI, so it did not run
-	ResultBlocked = "blocked" // the agent CLI did not run the call
+	ResultDone     = "done"
+	ResultFailed   = "failed"
+	ResultReturned = "returned" // the call ran, but its integration cannot see whether it succeeded
+	ResultRefused  = "refused"  // the user refused the call in the agent CLI, so it did not run
+	ResultBlocked  = "blocked"  // the agent CLI did not run the call
 )
 
 // LogLine is the log's record of a tool call.
@@ -65,7 +65,7 @@ type LogLine struct {
 	Result     string              `json:"result,omitempty"`
 	Wasted     string              `json:"wasted,omitempty"`   // "failed check", "repeated" or "reverted"
 	Millis     int64               `json:"took_ms,omitempty"`  // time from the decision to the result
-	Ran        json.RawMessage     `json:"ran,omitempty"`      // input that ran, if another hook changed it
+	Ran        *Rewrite            `json:"ran,omitempty"`      // set if another hook changed the input
 	Response   *wire.ModelResponse `json:"response,omitempty"` // of a model
 	Failure    string              `json:"failure,omitempty"`  // why the model gave no response
 	Proofs     []Proof             `json:"proofs,omitempty"`
@@ -75,6 +75,16 @@ type LogLine struct {
 	Error     string  `json:"error,omitempty"` // error of the hook
 
 	first []byte // first line; nil before the record is in the log
+}
+
+// Rewrite is the call that ran, if another hook changed its input after the decision. Its fields take the place of
+// those in the first [LogLine].
+type Rewrite struct {
+	Command string          `json:"command"`
+	Input   json.RawMessage `json:"input,omitempty"`
+	Effects []effect.Effect `json:"effects,omitempty"`
+	Main    *effect.Effect  `json:"main,omitempty"`
+	Rule    string          `json:"rule,omitempty"`
 }
 
 // NewID returns a random id for a call in the log.
@@ -146,11 +156,9 @@ func (l *LogLine) add(later *LogLine) {
 	l.Wasted = cmp.Or(later.Wasted, l.Wasted)
 	l.Response = cmp.Or(later.Response, l.Response)
 	l.Failure = cmp.Or(later.Failure, l.Failure)
+	l.Ran = cmp.Or(later.Ran, l.Ran)
 	l.Proofs = append(l.Proofs, later.Proofs...)
 
-	if later.Ran != nil {
-		l.Ran = later.Ran
-	}
 	if personRefused := later.Decision == effect.Deny && l.Decision == effect.Ask; personRefused {
 		l.Decision = effect.Deny
 	}

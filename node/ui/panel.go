@@ -190,7 +190,7 @@ func (p *panel) addEntryFacts(entry *wire.Entry, sessionLink string) {
 
 	if receipt.Ends != 0 {
 		ended := strconv.FormatInt(receipt.Ends, 10)
-		addFact(&p.Facts, "follows", "the call in entry "+ended, "/ledger/"+ended)
+		addFact(&p.Facts, "follows", "entry "+ended, "/ledger/"+ended)
 	}
 	if trade := receipt.Market; trade != nil {
 		addFact(&p.Facts, "paid", formatCredits(trade.Paid)+" credits, and "+formatCredits(trade.Tax)+" in tax",

@@ -14,9 +14,10 @@ import (
 
 // Results that only data.meta.result can report.
 const (
-	resultRefused = "refused"
-	resultBlocked = "blocked"
-	resultUnknown = "unknown"
+	resultReturned = "returned"
+	resultRefused  = "refused"
+	resultBlocked  = "blocked"
+	resultUnknown  = "unknown"
 )
 
 // IsCall reports whether the entry contains a call of a tool or model, which is so if and only if the region gave it a
@@ -48,18 +49,18 @@ func (e *Entry) Grant() int64 {
 	return e.Outcome.Ruling.Grant
 }
 
-// AwaitsResult reports whether the entry contains an allowed tool call that is still running (computing), so that only
-// a later step of its session can report its result. A call that was recorded after it ran carries its own result.
+// AwaitsResult reports whether only a later step of its session can report the result of the entry's tool call. That is
+// so for an allowed call that has not finished, and for a recorded call without any result.
 func (e *Entry) AwaitsResult() bool {
-	if e.Outcome.Verdict == outcome.Recorded {
+	switch e.Outcome.Verdict {
+	case outcome.Allowed:
+		finished := []string{string(session.ResultDone), string(session.ResultFailed), resultReturned}
+		return e.Outcome.State == session.Computing.String() && !slices.Contains(finished, e.OwnResult())
+	case outcome.Recorded:
 		return e.Outcome.State == session.Suspended.String() && e.OwnResult() == ""
-	}
-	if e.Outcome.Verdict != outcome.Allowed || e.Outcome.State != session.Computing.String() {
+	default:
 		return false
 	}
-
-	ownResult := session.Result(e.OwnResult())
-	return ownResult != session.ResultDone && ownResult != session.ResultFailed
 }
 
 // Ends reports whether the entry is the step that ended a tool call: an accepted, later step of the same session that
@@ -85,8 +86,8 @@ func (e *Entry) Ends(call *Entry) bool {
 	}
 }
 
-// ResultOf returns the result that the agent reported for a call: done, failed, refused, blocked, unknown, or "" if it
-// reported none. end is the later step of the session that ends the call (see [Entry.Ends]), or nil.
+// ResultOf returns the result that the agent reported for a call: done, failed, returned, refused, blocked, unknown,
+// or "" if it reported none. end is the later step of the session that ends the call (see [Entry.Ends]), or nil.
 func ResultOf(call, end *Entry) string {
 	if end == nil || !call.AwaitsResult() {
 		return call.OwnResult()
@@ -121,7 +122,8 @@ func (e *Entry) ParentResult() string {
 func (e *Entry) OwnResult() string {
 	meta := e.Envelope.Payload.Data.At("meta")
 	switch result := meta.At("result").String(); result {
-	case string(session.ResultDone), string(session.ResultFailed), resultRefused, resultBlocked, resultUnknown:
+	case string(session.ResultDone), string(session.ResultFailed),
+		resultReturned, resultRefused, resultBlocked, resultUnknown:
 		return result
 	}
 

@@ -14,11 +14,12 @@ const EventTool = "federation"
 
 // Values of [Call.Result]. They are reported by the sender and are not verified.
 const (
-	ResultDone    = "done"
-	ResultFailed  = "failed"
-	ResultRefused = "refused" // declined by the user in the agent CLI
-	ResultBlocked = "blocked" // the agent's program did not run the call
-	ResultUnknown = "unknown" // the call ended without a reported result
+	ResultDone     = "done" // the call succeeded
+	ResultFailed   = "failed"
+	ResultReturned = "returned" // the call ran, but its integration cannot see whether it succeeded
+	ResultRefused  = "refused"  // declined by the user in the agent CLI
+	ResultBlocked  = "blocked"  // the agent's program did not run the call
+	ResultUnknown  = "unknown"  // the call ended without a reported result
 )
 
 // Values of [Call.ArgumentsState], which explains why a call's arguments are not shown.
@@ -32,7 +33,9 @@ const (
 const IDPrefixDigitsMin = 6
 
 // IsFinished reports whether result is the outcome of a call that ran. Later steps never change such a result.
-func IsFinished(result string) bool { return result == ResultDone || result == ResultFailed }
+func IsFinished(result string) bool {
+	return result == ResultDone || result == ResultFailed || result == ResultReturned
+}
 
 // IsNotRun reports whether result indicates that the call did not run.
 func IsNotRun(result string) bool { return result == ResultRefused || result == ResultBlocked }
@@ -146,7 +149,8 @@ type Call struct {
 
 	ResultEntry int64 `json:"result_entry,omitempty"` // index of a later entry that reported the result
 
-	Result     string `json:"result,omitempty"` // done, failed, refused, blocked or unknown; empty if not reported
+	// Result is done, failed, returned, refused, blocked or unknown. It is empty if none was reported.
+	Result     string `json:"result,omitempty"`
 	TookMillis int64  `json:"took_ms,omitempty"`
 	Attested   bool   `json:"attested"`          // a quorum of regions has verified the call
 	Changed    bool   `json:"changed,omitempty"` // the local log differs from the proof

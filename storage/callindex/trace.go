@@ -140,7 +140,7 @@ func countCalls(progress *wire.Progress, view *fsm.View, entry *parsedEntry) {
 	}
 
 	result := entry.parentResult()
-	endsWasted := result == wire.ResultDone && entry.meta.Wasted != "" && !entry.IsCall()
+	endsWasted := wire.IsFinished(result) && entry.meta.Wasted != "" && !entry.IsCall()
 	if result != wire.ResultFailed && !endsWasted {
 		return
 	}

@@ -32,6 +32,7 @@ func claudeCode() *CLI {
 		sandbox:       claudeSandbox,
 		sent:          func(e eventSigns) bool { return e.has("prompt_id") },
 		canAsk:        claudeCanAsk,
+		isUncertain:   func(e *Event) bool { return IsUncertainInClaude(e.Tool, e.Response) },
 		replayable:    true,
 	}
 }
@@ -45,6 +46,20 @@ func claudeEvents() []string {
 
 func claudeCanAsk(e *Event) bool {
 	return e.Mode != "bypassPermissions" && e.Mode != "dontAsk" && e.Caller.Attended
+}
+
+// IsUncertainInClaude reports whether a result that Claude Code does not call a failure may still be one. That is so if
+// the work continues in the background, or if Claude Code has excused an exit code, as it does for grep.
+func IsUncertainInClaude(tool string, response []byte) bool {
+	var result struct {
+		BackgroundTask string `json:"backgroundTaskId"`
+		Status         string `json:"status"`
+		ExitCodeExcuse string `json:"returnCodeInterpretation"`
+	}
+	_ = json.Unmarshal(response, &result) // a result of another shape has none of these fields
+
+	isInBackground := result.BackgroundTask != "" || result.Status == "async_launched" || tool == "Monitor"
+	return isInBackground || result.ExitCodeExcuse != ""
 }
 
 func claudeServer(c *CLI, env Env, program, args string) serverEntry {

@@ -54,8 +54,9 @@ type CLI struct {
 	// Events and responses.
 	sent           func(eventSigns) bool // recognizes an event of this CLI
 	canAsk         func(*Event) bool
-	adjustResponse func(*output) // changes a response from the format of Claude Code
-	replayable     bool          // package hook can read its transcripts
+	isUncertain    func(*Event) bool // see [Event.Uncertain]; nil means that every failure is reported
+	adjustResponse func(*output)     // changes a response from the format of Claude Code
+	replayable     bool              // package hook can read its transcripts
 
 	// transcriptOf returns the path of a session's transcript, if the events of tool calls lack it.
 	transcriptOf func(c *CLI, env Env, session string) string

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -35,9 +36,19 @@ func codex() *CLI {
 		memoryServer:   codexMemoryServer,
 		sandbox:        codexSandbox,
 		sent:           func(e eventSigns) bool { return e.has("turn_id") },
+		isUncertain:    isUncertainInCodex,
 		adjustResponse: omitAllow,
 		replayable:     true,
 	}
+}
+
+// isUncertainInCodex reports whether a result has no status. Codex sends only the output of a command, whatever its exit
+// code. The results of an MCP tool and of a patch do have one.
+func isUncertainInCodex(e *Event) bool {
+	if e.Tool == "apply_patch" {
+		return !strings.HasPrefix(textOf(e.Response), "Exit code: 0\n")
+	}
+	return !isObject(e.Response)
 }
 
 // omitAllow removes the verdict "allow". Codex treats it as a failure of the hook, and blocks the call.
@@ -275,7 +286,7 @@ func (p *Plan) planTrust(ctx context.Context) error {
 }
 
 // planDistrust plans to remove Codex's records of trust from config.toml. It does not ask Codex, which may be
-// uninstalled by now. It keeps a record that has more than Codex writes.
+// uninstalled by now.
 func (p *Plan) planDistrust() error {
 	path := filepath.Join(p.CLI.settingsDir(p.hook.Env), "config.toml")
 	before, err := readSettingsFile(path)
@@ -283,10 +294,10 @@ func (p *Plan) planDistrust() error {
 		return fmt.Errorf("failed to read Codex settings: %w", err)
 	}
 
+	// Go from the last entry to the first, because each removal renumbers the entries behind it.
 	after := before
-	for _, key := range trustKeys(&p.Changes[0]) {
-		after = withoutTable(after, `[hooks.state."`+key+`"]`, "enabled", "trusted_hash")
-		after = withoutTable(after, `[hooks.state.'`+key+`']`, "enabled", "trusted_hash")
+	for _, own := range slices.Backward(findTrustPositions(&p.Changes[0])) {
+		after = withoutTrustRecord(after, own)
 	}
 
 	if after != before && !strings.Contains(after, "[hooks.state.") {
@@ -297,21 +308,49 @@ func (p *Plan) planDistrust() error {
 	return nil
 }
 
-// trustKeys returns the keys of Codex's records for the hook's entries: FILE:EVENT:ENTRY:COMMAND,
-// such as /home/ada/.codex/hooks.json:pre_tool_use:0:0.
-func trustKeys(settings *Change) []string {
+// trustPosition is the place of an entry in the hook list of an event. Codex trusts a hook under the key
+// FILE:EVENT:ENTRY:COMMAND, such as /home/ada/.codex/hooks.json:pre_tool_use:0:0.
+type trustPosition struct {
+	list  string // FILE:EVENT
+	entry int
+}
+
+// findTrustPositions returns the positions of the hook's own entries, in order.
+func findTrustPositions(settings *Change) (positions []trustPosition) {
 	root, err := readJSON(settings.Before)
 	if err != nil {
 		return nil
 	}
 
-	var keys []string
 	hooks := root.field("hooks")
 	for i, j := range findOwnEntries(settings.Before, hooks) {
 		event := strings.ToLower(capital.ReplaceAllString(hooks.names[i], "${1}_$2"))
-		keys = append(keys, fmt.Sprintf("%s:%s:%d:0", settings.Path, event, j))
+		positions = append(positions, trustPosition{list: settings.Path + ":" + event, entry: j})
 	}
-	return keys
+	return positions
+}
+
+// withoutTrustRecord removes the record of an entry from the text of config.toml. It renumbers the records of the later
+// entries, which move up in the list. Otherwise Codex would stop running the user's own hooks.
+func withoutTrustRecord(config string, removed trustPosition) string {
+	for _, quote := range []string{`"`, `'`} {
+		header := fmt.Sprintf("[hooks.state.%s%s:%d:0%s]", quote, removed.list, removed.entry, quote)
+		config = withoutTable(config, header, "enabled", "trusted_hash")
+	}
+
+	// A record with more than Codex writes is kept. Giving its key to another one would make the file invalid.
+	if strings.Contains(config, fmt.Sprintf("%s:%d:", removed.list, removed.entry)) {
+		return config
+	}
+
+	keyPattern := regexp.MustCompile(regexp.QuoteMeta(removed.list) + `:\d+:`)
+	return keyPattern.ReplaceAllStringFunc(config, func(key string) string {
+		entry, _ := strconv.Atoi(strings.Trim(key[len(removed.list):], ":")) // the pattern matches only digits
+		if entry < removed.entry {
+			return key
+		}
+		return fmt.Sprintf("%s:%d:", removed.list, entry-1)
+	})
 }
 
 var capital = regexp.MustCompile(`([a-z])([A-Z])`)

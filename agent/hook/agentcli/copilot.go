@@ -18,6 +18,7 @@ func copilotCLI() *CLI {
 		sandbox:      copilotSandbox,
 		sent:         func(e eventSigns) bool { return e.has("timestamp") && e.transcript == "" },
 		canAsk:       isAttended,
+		isUncertain:  lacksExitCode,
 		transcriptOf: copilotTranscript,
 	}
 }

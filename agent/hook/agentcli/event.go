@@ -51,6 +51,7 @@ type Event struct {
 	Response     []byte // the tool's result as received; may be nil
 	Error        string // error of a failed tool
 	Failed       bool
+	Uncertain    bool // the result does not show whether the tool succeeded, unless Failed is set
 	Directory    string
 	Transcript   string // path of the session's transcript; may be ""
 	Continues    bool   // for the kind [SessionBegin]: the session resumes or forks an earlier one

@@ -17,6 +17,7 @@ func openCode() *CLI {
 		Launch:       launchOpenCode,
 		ownFiles:     openCodePlugin,
 		memoryServer: openCodeServer,
+		isUncertain:  lacksExitCode,
 	}
 }
 

@@ -8,6 +8,7 @@ func qwenCode() *CLI {
 		Shell:        Shell{Tool: "run_shell_command", Command: "command"},
 		Launch:       launchQwen,
 		events:       claudeEvents(),
+		isUncertain:  lacksExitCode,
 		millis:       true,
 		comments:     true,
 		memoryServer: standardServer,

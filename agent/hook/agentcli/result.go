@@ -1,24 +1,38 @@
 package agentcli
 
 import (
+	"cmp"
 	"encoding/json"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 )
 
-// exitCode matches the exit code at the end of a command's output: "Exit Code: 1" from Gemini CLI and Qwen Code, and
-// "<shellId: 2 completed with exit code 1>" from Copilot CLI. The last match counts, because the output itself may have
-// such a line.
-var exitCode = regexp.MustCompile(`(?m)^(?:Exit Code: |<shellId: \w+ completed with exit code )(-?\d+)>?$`)
+// exitCodePattern matches the exit code at the end of a command's output: "Exit Code: 1" from Gemini CLI and Qwen Code,
+// and "<shellId: 2 completed with exit code 1>" from Copilot CLI. The last match counts, because the output itself may
+// have such a line.
+var exitCodePattern = regexp.MustCompile(`(?m)^(?:Exit Code: |<shellId: \w+ completed with exit code )(-?\d+)>?$`)
 
-// readResult reads a tool's result, and whether the tool failed.
+// readResult reads a tool's result, and what it says about success.
 func (e *Event) readResult(m fields) {
 	e.Response = m.raw("tool_response", "tool_output", "tool_result")
 	if raw := m.raw("error"); raw != nil {
 		e.Error = textOf(raw)
 	}
-	e.Failed = e.Name == "PostToolUseFailure" || e.Error != "" || responseFailed(e.Response)
+	e.Failed = e.Name == "PostToolUseFailure" || e.Error != "" || parseStatus(e.Response).isFailure()
+
+	// Gemini CLI and Qwen Code return as soon as a background command has started.
+	e.Uncertain = e.Input.At("is_background").Bool()
+	if cli := Lookup(e.CLI); cli != nil && cli.isUncertain != nil {
+		e.Uncertain = e.Uncertain || cli.isUncertain(e)
+	}
+}
+
+// lacksExitCode is [CLI.isUncertain] for a CLI that reports the exit code of every command that has ended.
+func lacksExitCode(e *Event) bool {
+	isCommand := strings.EqualFold(e.Tool, Lookup(e.CLI).Shell.Tool)
+	return isCommand && parseStatus(e.Response).exitCode() == nil
 }
 
 // textOf returns the text of a JSON string, and any other value as JSON.
@@ -30,42 +44,48 @@ func textOf(raw []byte) string {
 	return string(raw)
 }
 
-// responseFailed reports whether a result shows that the tool failed. This differs between CLIs and tools.
-func responseFailed(response []byte) bool {
-	var result struct {
-		Interrupted bool            `json:"interrupted"`
-		IsError     bool            `json:"is_error"`
-		IsErrorToo  bool            `json:"isError"`
-		Success     *bool           `json:"success"`
-		ExitCode    *int            `json:"exit_code"`
-		ExitCodeToo *int            `json:"exitCode"`
-		Error       json.RawMessage `json:"error"`
-		Type        string          `json:"result_type"`         // Copilot CLI
-		Text        string          `json:"text_result_for_llm"` // Copilot CLI
-		Content     json.RawMessage `json:"llmContent"`          // Gemini CLI and Qwen Code; a string or a list
-	}
+func isObject(raw []byte) bool { return len(raw) > 0 && raw[0] == '{' }
 
-	if len(response) == 0 || response[0] != '{' || json.Unmarshal(response, &result) != nil {
-		return false
-	}
-
-	nonZero := func(code *int) bool { return code != nil && *code != 0 }
-	hasError := !slices.Contains([]string{"", "null", `""`, "false"}, string(result.Error))
-	switch {
-	case hasError, result.Interrupted, result.IsError, result.IsErrorToo,
-		result.Success != nil && !*result.Success,
-		result.Type != "" && result.Type != "success",
-		nonZero(result.ExitCode), nonZero(result.ExitCodeToo):
-		return true
-	}
-	return exitedNonZero(result.Text) || exitedNonZero(textOf(result.Content))
+// status has the fields by which a result shows that its tool failed. They differ between CLIs and tools.
+type status struct {
+	Interrupted bool            `json:"interrupted"`
+	IsError     bool            `json:"is_error"`
+	IsErrorToo  bool            `json:"isError"`
+	Success     *bool           `json:"success"`
+	ExitCode    *int            `json:"exit_code"`
+	ExitCodeToo *int            `json:"exitCode"`
+	Error       json.RawMessage `json:"error"`
+	Type        string          `json:"result_type"`         // Copilot CLI
+	Text        string          `json:"text_result_for_llm"` // Copilot CLI
+	Content     json.RawMessage `json:"llmContent"`          // Gemini CLI and Qwen Code; a string or a list
 }
 
-func exitedNonZero(text string) bool {
-	all := exitCode.FindAllStringSubmatch(text, -1)
-	if len(all) == 0 {
-		return false
+// parseStatus returns the status in a result. It is empty if the result has another shape.
+func parseStatus(response []byte) *status {
+	parsed := &status{}
+	if !isObject(response) || json.Unmarshal(response, parsed) != nil {
+		return &status{}
 	}
-	code, err := strconv.Atoi(all[len(all)-1][1])
-	return err != nil || code != 0
+	return parsed
+}
+
+func (s *status) isFailure() bool {
+	hasError := !slices.Contains([]string{"", "null", `""`, "false"}, string(s.Error))
+	code := s.exitCode()
+
+	return hasError || s.Interrupted || s.IsError || s.IsErrorToo ||
+		(s.Success != nil && !*s.Success) ||
+		(s.Type != "" && s.Type != "success") ||
+		(code != nil && *code != 0)
+}
+
+// exitCode returns the exit code of a command, or nil if the result has none.
+func (s *status) exitCode() *int {
+	matches := exitCodePattern.FindAllStringSubmatch(cmp.Or(s.Text, textOf(s.Content)), -1)
+	if len(matches) == 0 {
+		return cmp.Or(s.ExitCode, s.ExitCodeToo)
+	}
+
+	code, _ := strconv.Atoi(matches[len(matches)-1][1]) // a number that is too large becomes the largest one
+	return &code
 }

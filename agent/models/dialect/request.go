@@ -77,7 +77,9 @@ type Request struct {
 type ToolResult struct {
 	ID     string // of the call; "" for the legacy function_call
 	Output []byte // JSON
-	Failed bool   // only Messages can say so
+
+	HasStatus bool // the API can mark a result as an error; only Messages can
+	Failed    bool
 }
 
 // outputLimits returns the fields that bound the output. llama.cpp accepts n_predict in every API.
@@ -212,7 +214,10 @@ func (r *Request) readMessage(m value) {
 		switch part.get("type").text() {
 		case "tool_result":
 			r.Results = append(r.Results, ToolResult{
-				part.get("tool_use_id").text(), part.get("content").raw, part.get("is_error").startsWith('t'),
+				ID:        part.get("tool_use_id").text(),
+				Output:    part.get("content").raw,
+				HasStatus: true,
+				Failed:    part.get("is_error").startsWith('t'),
 			})
 		case "thinking", "redacted_thinking":
 			r.Pinned = r.Pinned || len(part.get("signature").raw) > len(`""`) || part.get("data").isPresent()

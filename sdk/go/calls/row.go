@@ -148,7 +148,7 @@ func (r *Row) addApproval(e *entry.Entry) {
 	ruling := cmp.Or(e.Outcome.Ruling, &outcome.RuleDecision{})
 	r.RequestEntry = ruling.Request
 
-	if r.Verdict == outcome.Recorded {
+	if e.AwaitsResult() { // also if it was only recorded
 		r.Awaits = e.Index
 	}
 	if r.Verdict != outcome.Allowed {

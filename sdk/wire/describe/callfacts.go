@@ -22,7 +22,7 @@ func ResultOf(c *wire.Call) string {
 
 // Approval says in a few words who approved a call, or what became of its request. It returns "" if there is neither.
 func Approval(c *wire.Call) string {
-	if c.Approver == outcome.ApprovalClick { // the prompt may be open, or another hook may have answered it
+	if c.Approver == outcome.ApprovalClick { // another hook may have answered it, so nobody is named
 		return "CLI prompt"
 	}
 	if c.RequestState == "" {
@@ -209,13 +209,11 @@ func approvalDetails(c *wire.Call) string {
 	case c.Verdict == outcome.Held && c.Result == wire.ResultRefused:
 		return "" // the result says that the user refused
 	case c.Verdict == outcome.Held && c.Entry == nil:
-		return "none yet: the agent CLI is prompting the user"
+		return "left to the agent CLI's prompt, and the CLI has not reported that the call ran"
 	case c.Verdict == outcome.Held:
 		return "required, but the agent has not requested it"
-	case c.Approver == outcome.ApprovalClick && !wire.IsFinished(c.Result):
-		return "left to the agent CLI's prompt: it has not reported that the call ran"
 	case c.Approver == outcome.ApprovalClick:
-		return "not signed: the agent CLI reported that the call ran after its prompt"
+		return "not signed: left to the agent CLI's prompt, which the user or another hook can answer"
 	case c.Standing:
 		return fmt.Sprintf("standing, for this rule and project: signed by %s with key %s",
 			cmp.Or(c.ApprovedBy, "an approver"), c.Approver)
@@ -241,6 +239,9 @@ func resultDetails(c *wire.Call) string {
 		text += " on the agent's machine, so it did not run"
 	case c.TookMillis > 0:
 		text += " after " + (time.Duration(c.TookMillis) * time.Millisecond).String()
+	}
+	if c.Result == wire.ResultReturned {
+		text += ", and may have succeeded or failed"
 	}
 
 	// Whoever has an agent's key can sign any result.

@@ -37,13 +37,16 @@ the region's decision. On this machine, it is the guard's until the call has rea
   allowed   every gate passed, with an approval if one was needed
   held      the call needs approval; APPROVAL shows what became of its request
   denied    a rule or another gate refused the call
-  recorded  the region did not evaluate the call, for example because the guard had stopped it
+  recorded  the region did not evaluate the call, for example because the guard had stopped it,
+            or had left it to the agent CLI's prompt
 
 A verdict does not say whether the call ran. RESULT is what the agent reported:
 
-  done, failed  the call ran
+  done, failed  the call ran, and succeeded or failed
+  returned      the call ran, but the agent did not say whether it succeeded
   refused       the user declined the call in the agent CLI
   blocked       the guard or the agent CLI did not run the call
+  not reported  the call may have run, or may still be running
 
 RULE is prefixed with its layer, as in "region/refunds", unless it is a federation rule. A rule marked
 "(audit)" is in audit mode: it would have denied the call or required approval, but was not enforced.

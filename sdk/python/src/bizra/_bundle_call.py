@@ -25,7 +25,7 @@ class Call:
     tool: str
     arguments: str | None  # the signed input, usually JSON; None if it is private or not in the bundle
     policy_hash: str | None  # of the constitution that the region applied; None if FATE did not evaluate the call
-    # done, failed, refused or blocked as the agent reported it, "not reported" or "not included";
+    # done, failed, returned, refused or blocked as the agent reported it, "not reported" or "not included";
     # None if the agent has reported nothing about a call that was not allowed
     result: str | None
     key: str | None = None  # the idempotency key that the agent signed, if the bundle includes it
@@ -146,7 +146,7 @@ def check_request(text: str, call: Object, attachments: list[Object]) -> None:
 
 def _own_result(entry: Object) -> str | None:
     result = _data(entry, "meta", "result")
-    if result in ("done", "failed", "refused", "blocked", "unknown"):
+    if result in ("done", "failed", "returned", "refused", "blocked", "unknown"):
         return str(result)
 
     # The agent's guard stopped a call that the region did not stop.
@@ -155,8 +155,12 @@ def _own_result(entry: Object) -> str | None:
 
 
 def _awaits_result(entry: Object) -> bool:
-    is_running = entry["outcome"].get("verdict") == "allowed" and entry["outcome"]["state"] == "computing"
-    return is_running and _own_result(entry) not in ("done", "failed")
+    outcome = entry["outcome"]
+    if outcome.get("verdict") == "recorded":
+        return outcome["state"] == "suspended" and not _own_result(entry)
+
+    is_running = outcome.get("verdict") == "allowed" and outcome["state"] == "computing"
+    return is_running and _own_result(entry) not in ("done", "failed", "returned")
 
 
 def check_end(end: Object, call: Object) -> None:

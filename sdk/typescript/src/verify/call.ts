@@ -22,7 +22,7 @@ export interface Call {
    * What the agent reported. "not reported": the ledger has no result, up to the certificate. "not included": the bundle does not show whether it has.
    * Undefined if the agent has reported nothing about a call that was not allowed.
    */
-  result?: "done" | "failed" | "refused" | "blocked" | "not reported" | "not included";
+  result?: "done" | "failed" | "returned" | "refused" | "blocked" | "not reported" | "not included";
 }
 
 /** The approval with which a proof was accepted. The fields after kind are set only if its signature was verified. */
@@ -119,7 +119,7 @@ export function checkRequest(text: string, call: Entry, attachments: Text[]) {
 
 function ownResult(entry: Entry) {
   const meta = data(entry, "meta");
-  const result = (["done", "failed", "refused", "blocked", "unknown"] as const).find((word) => word === member(meta, "result"));
+  const result = (["done", "failed", "returned", "refused", "blocked", "unknown"] as const).find((word) => word === member(meta, "result"));
   if (result) return result;
 
   // The agent's guard stopped a call that the region did not stop.
@@ -128,8 +128,12 @@ function ownResult(entry: Entry) {
 }
 
 function awaitsResult(entry: Entry): boolean {
-  const isRunning = verdictOf(entry) === "allowed" && entry.proof?.outcome.state === "computing";
-  return isRunning && ownResult(entry) !== "done" && ownResult(entry) !== "failed";
+  const state = entry.proof?.outcome.state;
+  const result = ownResult(entry);
+  if (verdictOf(entry) === "recorded") return state === "suspended" && !result;
+
+  const isFinished = result === "done" || result === "failed" || result === "returned";
+  return verdictOf(entry) === "allowed" && state === "computing" && !isFinished;
 }
 
 /** consumedTips returns the heads that a step replaces. A branch leaves its tip in place. */

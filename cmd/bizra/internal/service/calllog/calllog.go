@@ -65,7 +65,8 @@ func readSome(writer *callindex.Writer, home *homedir.Home) (lines int, err erro
 	return lines, writer.SetCursor(cursorLog, next)
 }
 
-// addFirstLine adds a call. Only this line is in the proof, so later lines cannot change the fields that it sets here.
+// addFirstLine adds a call. Only this line and a [store.Rewrite] are in the proof, so nothing else can change the
+// fields that it sets here.
 func addFirstLine(writer *callindex.Writer, config *settings.Config, host string, line *store.LogLine) error {
 	at, err := time.Parse(time.RFC3339, line.At)
 	if err != nil || writer.FindRecord(line.ID) != nil {
@@ -181,7 +182,8 @@ func joinLedgerVerdict(writer *callindex.Writer, row *callindex.Row, line *store
 		Verdict: proof.Verdict, RequestEntry: proof.Request,
 	}
 
-	// The region only records a call that this machine has stopped for a reason of its own.
+	// If this machine has stopped a call for a reason of its own, the region only records it. But a call that is held
+	// without a request is at the agent CLI's prompt, and may still run.
 	isPrompted := row.Verdict == outcome.Held && row.Request == ""
 	if row.IsStopped() && !isPrompted && logged.MayHaveRun() {
 		logged.Result = wire.ResultBlocked
@@ -201,6 +203,9 @@ func joinLedgerVerdict(writer *callindex.Writer, row *callindex.Row, line *store
 func addReport(call *wire.Call, line *store.LogLine) {
 	call.Result = cmp.Or(line.Result, call.Result)
 	call.TookMillis = cmp.Or(line.Millis, call.TookMillis)
+	if line.Ran != nil {
+		addRewrite(call, line.Ran)
+	}
 	call.Message = cmp.Or(call.Message, line.Error)
 
 	// The ledger may have been read first. Its counts and its signer stay, but it does not always name the person.
@@ -214,7 +219,7 @@ func addReport(call *wire.Call, line *store.LogLine) {
 		}
 	}
 
-	// The user has replied to the agent CLI's prompt.
+	// The call has run, so the agent CLI's prompt has let it through.
 	if call.Entry == nil && call.Verdict == outcome.Held && line.Approval == outcome.ApprovalClick {
 		call.Verdict = outcome.Allowed
 	}
@@ -224,6 +229,16 @@ func addReport(call *wire.Call, line *store.LogLine) {
 			call.ResponseDigest = proof.Digest
 		}
 	}
+}
+
+// addRewrite makes a row describe the call that ran, and keeps the original command in its message.
+func addRewrite(call *wire.Call, ran *store.Rewrite) {
+	call.Message = "Another hook changed the input after the guard had checked it. The original was: " + call.Command
+	call.Command = ran.Command
+	call.Effects = ran.Effects
+	call.Main = ran.Main
+	call.Rule = ran.Rule
+	call.Part = ""
 }
 
 // Find returns the latest record of the log that matches, or nil. The log does not keep records forever.

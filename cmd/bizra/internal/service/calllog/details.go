@@ -67,6 +67,9 @@ func (d *Details) AddRecord(l *Log) error {
 
 	waiting, err := record.New(l.Home).UnsubmittedIDs()
 	d.Input = found.Input
+	if found.Ran != nil {
+		d.Input = found.Ran.Input
+	}
 	d.home = l.Home
 	d.Record = found
 	d.Lost = !waiting[d.ID] && found.Error == ""

@@ -267,7 +267,7 @@ func (h *installation) moveRecords(
 		defer cancel()
 
 		if from != to {
-			if err := h.endRunningCalls(ctx); err != nil {
+			if err := h.queueRunningCalls(ctx); err != nil {
 				return err
 			}
 		}
@@ -287,9 +287,9 @@ func (h *installation) moveRecords(
 	return unsent, change()
 }
 
-// endRunningCalls records the calls that have no result yet. Otherwise they would be sent to the next region.
-func (h *installation) endRunningCalls(ctx context.Context) error {
-	err := record.New(h.home).EndPending(ctx)
+// queueRunningCalls queues the calls that have no result yet. Otherwise they would be sent to the next region.
+func (h *installation) queueRunningCalls(ctx context.Context) error {
+	err := record.New(h.home).QueueForOldRegion(ctx)
 	if err == nil {
 		err = modelcall.Recover(ctx, h.home)
 	}
