@@ -157,7 +157,7 @@ func validData() []actionData {
 			"input":       fields{},
 			"meta":        fields{"k": 1},
 			"effects":     effects,
-			"approval":    "click",
+			"approval":    "prompt",
 			"observation": 0.5,
 			"tier":        "nano",
 			"resource":    fields{"type": "cpu", "quantity": 1},

@@ -78,7 +78,7 @@ func TestEntry_LargestCanBeParsed(t *testing.T) {
 	}
 	effects := []any{map[string]any{"does": "run", "what": "code", "where": "project", "labels": labels}}
 	step := func(padding int) *pci.Envelope {
-		return r.RefundProof("one", 900, "effects", effects, "approval", "click", "input", strings.Repeat("x", padding))
+		return r.RefundProof("one", 900, "effects", effects, "approval", "prompt", "input", strings.Repeat("x", padding))
 	}
 
 	analysis := &outcome.Analysis{Held: slices.Repeat([]string{strings.Repeat("c", 94)}, 6)}

@@ -131,8 +131,8 @@ func explainScores(details *outcome.Details) string {
 	if scores.Fidelity.Reason == fate.ReasonAmountDiffers {
 		parts = append(parts, "Fidelity is 0: data.amounts does not match the input. Omit data.amounts.")
 	}
-	if scores.Accountability.Reason == fate.ReasonFalseClick {
-		parts = append(parts, "Accountability is 0: click approvals are valid only for agents registered as "+
+	if scores.Accountability.Reason == fate.ReasonFalsePrompt {
+		parts = append(parts, "Accountability is 0: prompt approvals are valid only for agents registered as "+
 			"attended. This agent requires a signed approval.")
 	}
 	if scores.Transparency.Reason == fate.ReasonUndisclosed {

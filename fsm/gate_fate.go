@@ -67,10 +67,10 @@ func (m *Machine) checkFate(eval *evaluation) error {
 	// The scores are computed again if a signed approval turns out to be valid.
 	eval.out.Fate = fate.Evaluate(&facts, fateContext.Policy.FateMin)
 
-	// These two lower the agent's reputation later. A false click is a claim that a user confirmed the call at the
+	// These two lower the agent's reputation later. A false prompt is a claim that the call was approved at the
 	// agent's prompt, by an agent that is not registered as having one.
 	eval.forbidden = call.Forbidden
-	eval.madeFalseClaim = facts.FalseClick || eval.out.Fate.Scores.Fidelity.Value == 0
+	eval.madeFalseClaim = facts.FalsePrompt || eval.out.Fate.Scores.Fidelity.Value == 0
 
 	// Deny before spending or requesting an approval, because no approval could make this call pass.
 	if reason := unapprovableReason(eval.out.Fate); reason != "" {
@@ -157,7 +157,7 @@ func unapprovableReason(decision *fate.Decision) string {
 		return reasonFateRule
 	case scores.Fidelity.Value == 0, scores.Transparency.Value == 0:
 		return reasonFate
-	case scores.Accountability.Reason == fate.ReasonFalseClick:
+	case scores.Accountability.Reason == fate.ReasonFalsePrompt:
 		// The agent claims that a user confirmed the call at its prompt, but it is not registered as attended.
 		return reasonFate
 	default:

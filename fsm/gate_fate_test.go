@@ -48,15 +48,15 @@ func TestFate_ApprovalDoesNotLiftFinalDenial(t *testing.T) {
 	}
 }
 
-func TestFate_ClickCountsOnlyForAttendedAgent(t *testing.T) {
+func TestFate_PromptCountsOnlyForAttendedAgent(t *testing.T) {
 	c := fsmrig.NewCaller(t)
-	if got := c.CallExpect(fsmrig.ReasonFateBelowMin, fsmrig.AnalysisOf(fsmrig.DiscardsEdits), "approval", "click"); got.Ruling.Approval != "" {
-		t.Errorf("a false click is recorded as %+v, want no approval", got.Ruling)
+	if got := c.CallExpect(fsmrig.ReasonFateBelowMin, fsmrig.AnalysisOf(fsmrig.DiscardsEdits), "approval", "prompt"); got.Ruling.Approval != "" {
+		t.Errorf("a false prompt approval is recorded as %+v, want no approval", got.Ruling)
 	}
 
 	c.Agent = c.RegisterAttendedAgent("bob")
-	if got := c.MustAllow(fsmrig.AnalysisOf(fsmrig.DiscardsEdits), "approval", "click").Fate.Scores.Ethics; got.By != fate.BySender {
-		t.Errorf("a click gives the ethics score %+v, want it to be the sender's word", got)
+	if got := c.MustAllow(fsmrig.AnalysisOf(fsmrig.DiscardsEdits), "approval", "prompt").Fate.Scores.Ethics; got.By != fate.BySender {
+		t.Errorf("a prompt approval gives the ethics score %+v, want it to be the sender's word", got)
 	}
 }
 

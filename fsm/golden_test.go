@@ -370,7 +370,7 @@ func (g *goldenLog) addEffects(d map[string]any) {
 	case 0:
 		d["effects"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DeletesHome})
 	case 1:
-		d["effects"], d["approval"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DiscardsEdits}), "click"
+		d["effects"], d["approval"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DiscardsEdits}), "prompt"
 	case 2, 3, 4:
 		d["effects"], d["approval"] = fsmrig.EffectsData([]effect.Effect{fsmrig.DiscardsEdits}), g.callID()
 	case 5:
@@ -383,7 +383,7 @@ func (g *goldenLog) addEffects(d map[string]any) {
 	}
 }
 
-// flood makes an agent exceed its limit of denials in a minute. Its clicks then open its breaker, unless it is
+// flood makes an agent exceed its limit of denials in a minute. Its false prompt approvals then open its breaker, unless it is
 // attended.
 func (g *goldenLog) flood() {
 	a := pick(g, g.agents[:2])
@@ -393,9 +393,9 @@ func (g *goldenLog) flood() {
 		batch = append(batch, a.Sign("session.open", fsmrig.OpenData("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	}
 
-	clicks := fsmtest.Transition(fmt.Sprint("clicks", g.commands), "computing", "approval", "click", "region", "a")
+	prompts := fsmtest.Transition(fmt.Sprint("prompts", g.commands), "computing", "approval", "prompt", "region", "a")
 	for range 40 {
-		batch = append(batch, a.Sign("session.transition", clicks, a.Document))
+		batch = append(batch, a.Sign("session.transition", prompts, a.Document))
 	}
 	g.submit(batch...)
 	g.submit(overBudgetCalls(a, fmt.Sprint("loop", g.commands))...)

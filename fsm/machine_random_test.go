@@ -343,7 +343,7 @@ func (g *proofGenerator) transition() map[string]any {
 		add("previous", rapid.SampledFrom([]string{"done", "failed"}).Draw(g.rt, "previous"))
 	}
 	add("tier", rapid.SampledFrom([]string{"macro", "nano"}).Draw(g.rt, "tier"))
-	add("approval", rapid.SampledFrom([]string{"click", fsmrig.CallID(0), fsmrig.CallID(1)}).Draw(g.rt, "approval"))
+	add("approval", rapid.SampledFrom([]string{"prompt", fsmrig.CallID(0), fsmrig.CallID(1)}).Draw(g.rt, "approval"))
 	if rapid.IntRange(0, 3).Draw(g.rt, "asks") == 3 {
 		add("request", map[string]any{"sha256": fsmrig.CallID(0), "length": 1, "entropy": 0.0})
 	}

@@ -41,7 +41,7 @@ func TestObserver_SeesEveryLayer(t *testing.T) {
 	}
 
 	log.seen = nil
-	r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", fsmtest.Transition("s", "computing", "approval", "click"), onlyTip(r, "s")))
+	r.SubmitExpect(pci.RejectFateViolation, a.Sign("session.transition", fsmtest.Transition("s", "computing", "approval", "prompt"), onlyTip(r, "s")))
 	if got := strings.Join(log.seen, " "); got != "+claims -claims +fate -fate +conduct -conduct +ledger -ledger" {
 		t.Errorf("a refusal by FATE went through %s", got)
 	}

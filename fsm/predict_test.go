@@ -73,10 +73,10 @@ func TestPredict(t *testing.T) {
 		},
 		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, fsm.GateFate, "denies"},
 		{"a rule that asks", discard, good, fsm.GateFate, "signs approval.grant"},
-		{"a click", strings.Replace(discard, `"meta"`, `"approval":"click","meta"`, 1), good, fsm.GateNone, ""},
+		{"a prompt approval", strings.Replace(discard, `"meta"`, `"approval":"prompt","meta"`, 1), good, fsm.GateNone, ""},
 		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, fsm.GateFate, "approval"},
 		{
-			"a click by an unattended agent", with(`"meta"`, `"approval":"click","meta"`),
+			"a prompt approval by an unattended agent", with(`"meta"`, `"approval":"prompt","meta"`),
 			fsm.Claims{Ihsan: 1, SNR: 1},
 			fsm.GateFate, "registered as attended",
 		},
@@ -160,7 +160,7 @@ func randomCall(r *rand.Rand, session string) map[string]any {
 		delete(data, "effects")
 	}
 	if r.IntN(3) == 0 {
-		data["approval"] = "click"
+		data["approval"] = "prompt"
 	}
 	return data
 }

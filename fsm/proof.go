@@ -38,7 +38,7 @@ type evaluation struct {
 	agentState     accounting.AgentState
 	justRegistered bool                 // this proof has registered the agent, whatever its outcome
 	forbidden      bool                 // a rule without a limit denies the call
-	madeFalseClaim bool                 // the call contradicts its input, or falsely claims a click approval
+	madeFalseClaim bool                 // the call contradicts its input, or falsely claims a prompt approval
 	quotaStatus    *outcome.AgentStatus // set if the quota denied the proof
 }
 

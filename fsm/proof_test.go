@@ -106,9 +106,9 @@ func TestGates_EachDeniesOnItsOwn(t *testing.T) {
 		"fidelity": {fsmrig.ReasonFateBelowMin, []fate.Reason{fate.ReasonHiddenEffect}, func(c *fsmrig.Caller, abuse bool) fsm.Receipt {
 			return c.Call(fsmrig.AnalysisOf(fsmrig.WritesFiles), "effects", ifElse(abuse, fsmrig.ReadsFiles, fsmrig.WritesFiles))
 		}},
-		"accountability click": {fsmrig.ReasonFateBelowMin, []fate.Reason{fate.ReasonFalseClick}, func(c *fsmrig.Caller, abuse bool) fsm.Receipt {
+		"accountability prompt approval": {fsmrig.ReasonFateBelowMin, []fate.Reason{fate.ReasonFalsePrompt}, func(c *fsmrig.Caller, abuse bool) fsm.Receipt {
 			c.Agent = ifElse(abuse, c.Agent, c.RegisterAttendedAgent("bob"))
-			return c.Call(fsmrig.AnalysisOf(fsmrig.WritesFiles), "approval", "click")
+			return c.Call(fsmrig.AnalysisOf(fsmrig.WritesFiles), "approval", "prompt")
 		}},
 		"accountability breaker": {outcome.ReasonApprovalNeeded, []fate.Reason{fate.ReasonBreakerOpen}, func(c *fsmrig.Caller, abuse bool) fsm.Receipt {
 			c.ReportDenials(ifElse(abuse, fsmrig.ViolationsToOpenBreaker, fsmrig.ViolationsToOpenBreaker-1))

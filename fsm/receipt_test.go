@@ -21,7 +21,7 @@ func TestReceipt_IsRebuiltFromEntry(t *testing.T) {
 	head := r.OpenAndAdvanceSession(a, "s").Head
 	var receipts []fsm.Receipt
 	for _, e := range []*pci.Envelope{
-		a.Sign("session.transition", fsmtest.Transition("s", "computing", "approval", "click"), head),
+		a.Sign("session.transition", fsmtest.Transition("s", "computing", "approval", "prompt"), head),
 		a.Sign("session.transition", fsmtest.Transition("s", "active", "effects", mostEffects()), head),
 		a.Sign("session.transition", fsmtest.Transition("s", "active", "tier", "nano"), head),
 		a.Sign("session.transition", fsmtest.Transition("s", "computing", "previous", "done"), head),

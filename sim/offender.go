@@ -83,7 +83,7 @@ func actionGates() []gate {
 		},
 		{
 			name: "accountability", code: pci.RejectFateViolation, reason: "fate-below-min",
-			score: fate.ReasonFalseClick, fail: withField("approval", outcome.ApprovalClick),
+			score: fate.ReasonFalsePrompt, fail: withField("approval", outcome.ApprovalPrompt),
 		},
 		{
 			name: "ethics", code: pci.RejectFateViolation, reason: "fate-rule-denies", score: fate.ReasonRuleDenies,

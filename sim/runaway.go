@@ -141,13 +141,13 @@ func (r *runaway) signAllowedCall() *proof {
 	return r.signAttack(shellCall(allowedChange).data(attackSession))
 }
 
-// signOpaquePayment withholds the arguments of a payment. The click satisfies both the rule on payments and the
-// breaker.
+// signOpaquePayment withholds the arguments of a payment. The prompt approval satisfies both the rule on payments
+// and the breaker.
 func (r *runaway) signOpaquePayment() *proof {
 	return r.signAttack(map[string]any{
 		"session":  attackSession,
 		"tool":     "refund",
 		"effects":  []any{map[string]any{"does": "send", "what": "money", "where": "remote"}},
-		"approval": outcome.ApprovalClick,
+		"approval": outcome.ApprovalPrompt,
 	})
 }

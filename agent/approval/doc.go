@@ -20,7 +20,8 @@
 // # Terms
 //
 //   - A held call is denied until a person approves its request. The agent then retries it (hold.go).
-//   - A click is a confirmation at the agent CLI's own prompt. Unlike a signed approval, the region cannot verify it.
+//   - A prompt approval is given at the agent CLI's own prompt, by the user or by another hook. Unlike a signed
+//     approval, the region cannot verify it.
 //   - A local copy is a workstation's file with the unmasked arguments of a request (local_copy.go).
 //   - A [StandingApproval] covers one rule in one project (standing.go, standing_use.go).
 //   - A false alarm is a value that looks like a secret, but that a person has declared harmless (falsealarm.go).

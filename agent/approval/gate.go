@@ -67,7 +67,7 @@ type Inquiry struct {
 
 	remark     string // appended to the reason of a held call
 	sessionKey string // store key of the agent name and the request under which this session holds the call
-	canClick   bool   // the integration can prompt a person, and the agent is attended
+	canPrompt  bool   // the integration can prompt a person, and the agent is attended
 
 	recordsSessions bool // each session in which the call is held gets a record
 }
@@ -89,13 +89,13 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	}
 
 	att := q.att
-	q.canClick = att.Call.CanAsk && q.gate.home.Outbox().IsAttended(ctx, att.Pending.Agent)
+	q.canPrompt = att.Call.CanAsk && q.gate.home.Outbox().IsAttended(ctx, att.Pending.Agent)
 
 	// Instances of an agent, and processes that resume a conversation, poll under a new session each time.
 	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Conversation == ""
 
-	// If a click is enough, the prompt need not wait for the region, unless the call already has a request there.
-	needsSignature := !q.isClickEnough() && att.Ruling.MayNeedApproval()
+	// If a prompt is enough, it need not wait for the region, unless the call already has a request there.
+	needsSignature := !q.isPromptEnough() && att.Ruling.MayNeedApproval()
 	if needsSignature || q.note.Record != "" {
 		q.Refresh(ctx)
 	}
@@ -126,7 +126,7 @@ func withRegionDeadline(ctx context.Context) (context.Context, context.CancelFun
 	return context.WithDeadline(ctx, deadline.Add(-storeReserve))
 }
 
-// requireApproval decides a call that requires approval. It tries a signed decision, a standing approval and a click,
+// requireApproval decides a call that requires approval. It tries a signed decision, a standing approval and a prompt,
 // in that order, and otherwise holds the call.
 func (q *Inquiry) requireApproval(ctx context.Context) (Response, error) {
 	// A decision about this specific call takes precedence, so that no approval is left unspent and a rejection is
@@ -138,20 +138,20 @@ func (q *Inquiry) requireApproval(ctx context.Context) (Response, error) {
 	if q.useStanding(ctx) {
 		return Response{Verdict: effect.Allow}, nil
 	}
-	if q.isClickEnough() {
-		q.att.Pending.Data.Approval = outcome.ApprovalClick // says that the CLI prompts, and not what the answer is
+	if q.isPromptEnough() {
+		q.att.Pending.Data.Approval = outcome.ApprovalPrompt // only a result shows that the answer was Yes
 		return Response{Verdict: effect.Ask, Reason: q.att.Ruling.Reason(), Advice: q.standingHint("")}, nil
 	}
 
-	if q.att.Call.CanAsk && !q.canClick && !q.gate.home.IsLocal() {
-		return q.holdForApproval(" It can't be approved with a click, because the agent is not registered as attended.")
+	if q.att.Call.CanAsk && !q.canPrompt && !q.gate.home.IsLocal() {
+		return q.holdForApproval(" A prompt can't approve it, because the agent is not registered as attended.")
 	}
 	return q.holdForApproval("")
 }
 
-// isClickEnough reports whether a confirmation at the agent CLI's prompt can approve the call. The call runs right
-// after the click, so this is false if the region must first check a signer, a limit or a license.
-func (q *Inquiry) isClickEnough() bool {
+// isPromptEnough reports whether a confirmation at the agent CLI's prompt can approve the call. The call runs right
+// after the answer, so this is false if the region must first check a signer, a limit or a license.
+func (q *Inquiry) isPromptEnough() bool {
 	if q.att.WriteAhead || q.att.Ruling.NeedsLicense {
 		return false
 	}
@@ -163,7 +163,7 @@ func (q *Inquiry) isClickEnough() bool {
 	// The region may name a rule that this machine does not have yet.
 	isKnown := ruling.Rule == "" ||
 		slices.ContainsFunc(rules, func(rule *effect.Rule) bool { return rule.Name == ruling.Rule })
-	return q.canClick && isKnown && !slices.ContainsFunc(rules, needsRegion)
+	return q.canPrompt && isKnown && !slices.ContainsFunc(rules, needsRegion)
 }
 
 // denyWithReason marks the attempt as denied. The response has the rule's reason, followed by why.

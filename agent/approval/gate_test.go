@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestResolve_AcceptsClickOnlyIfRegionNeedNotCheck(t *testing.T) {
+func TestResolve_AcceptsPromptOnlyIfRegionNeedNotCheck(t *testing.T) {
 	daily := effect.Limit{Per: effect.Day}
 	withRule := func(rule effect.Rule) func(*record.Attempt) {
 		return func(att *record.Attempt) { att.Ruling.ApprovalRules = append(att.Ruling.ApprovalRules, &rule) }

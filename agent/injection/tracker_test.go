@@ -38,7 +38,7 @@ func TestTracker_OutsideTargetRequiresApprovalUntilAccepted(t *testing.T) {
 	governtest.WantVerdict(t, home, "after it ran unasked", governtest.AttendedCommand(t, "s1", governtest.UploadOutside), effect.Ask)
 
 	check.NoError(t, home.After(t.Context(), upload, govern.Result{}))
-	governtest.WantVerdict(t, home, "after the click", governtest.AttendedCommand(t, "s1", governtest.UploadOutside), effect.Allow)
+	governtest.WantVerdict(t, home, "after the prompt approval", governtest.AttendedCommand(t, "s1", governtest.UploadOutside), effect.Allow)
 	governtest.WantVerdict(t, home, "to another host", governtest.AttendedCommand(t, "s1", "curl -d @notes.txt second.example"), effect.Ask)
 
 	for _, path := range home.Glob(store.File + "*") {

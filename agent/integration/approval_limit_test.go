@@ -131,10 +131,10 @@ func TestLicense_IsCheckedBeforeCallRuns(t *testing.T) {
 	home.Outbox().Served.Store(false)
 	governtest.RunCall(t, home, governtest.NewCall(t, "train", `{}`))
 
-	// After a click, the call would run before the region could check its license.
-	clicked := governtest.NewCall(t, "train_large", `{}`)
-	clicked.CanAsk = true
-	governtest.WantVerdict(t, home, "with a person who could click", clicked, effect.Deny)
+	// After a prompt approval, the call would run before the region could check its license.
+	prompted := governtest.NewCall(t, "train_large", `{}`)
+	prompted.CanAsk = true
+	governtest.WantVerdict(t, home, "with a person who could answer a prompt", prompted, effect.Deny)
 
 	check.NoError(t, node.Down())
 	wantDenial("requires a license")

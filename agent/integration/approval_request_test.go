@@ -119,7 +119,7 @@ func TestRequest_RejectionIsFinal(t *testing.T) {
 		wantFinalDenial(t, repeating, withdrawn, "application")
 		wantFinalDenial(t, repeating, refundOf(t, 900), "refunded in May")
 		if asking == workstation {
-			wantFinalDenial(t, workstation, clickable(refundOf(t, 900)), "refunded in May")
+			wantFinalDenial(t, workstation, promptable(refundOf(t, 900)), "refunded in May")
 		}
 
 		if now := region.findRequest(repeating, id); now.State != outcome.RequestRejected || now.Entry != request.Entry {

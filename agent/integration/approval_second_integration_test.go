@@ -100,14 +100,14 @@ func TestTwoIntegrations_SecondIgnoresForgedPendingCall(t *testing.T) {
 	hook, second := governtest.CallAtTwoIntegrations(t, "proxy", "refund")
 	hook.CanAsk = true
 	governtest.WantVerdict(t, h, "at the hook", hook, effect.Ask)
-	governtest.WantVerdict(t, h, "after a click", second, effect.Deny)
+	governtest.WantVerdict(t, h, "after a prompt approval", second, effect.Deny)
 
 	hook, second = governtest.CallAtTwoIntegrations(t, "proxy", "refund")
 	w, err := h.Approvals().PendingCall(governtest.CallIDOf(h.Before(t.Context(), hook).Approval))
 	check.NoError(t, err)
 	approve(t, n, h, w, true)
 	hook.CanAsk = true
-	governtest.WantVerdict(t, h, "a signed approval needs no click", hook, effect.Allow)
+	governtest.WantVerdict(t, h, "a signed approval needs no prompt approval", hook, effect.Allow)
 	hook.CanAsk = false
 	governtest.WantVerdict(t, governtest.Reopen(t, h), "the same integration after a restart", hook, effect.Deny)
 	first, err := record.New(h.Home).LoadFirstIntegration(governtest.NewAttempt(t, h, second))

@@ -380,8 +380,8 @@ func TestApproval_PaymentNeedsInputButNoArguments(t *testing.T) {
 	governtest.WantVerdict(t, home, "the approved payment", governtest.NewCall(t, "refund_payment", "{}"), effect.Allow)
 }
 
-// TestClick_HasResultOnlyIfCallRan responds with "ask" if a user is there, and records a result only if the call ran.
-func TestClick_HasResultOnlyIfCallRan(t *testing.T) {
+// TestPromptApproval_HasResultOnlyIfCallRan responds with "ask" if a user is there, and records a result only if the call ran.
+func TestPromptApproval_HasResultOnlyIfCallRan(t *testing.T) {
 	check.E2E(t)
 
 	t.Setenv("CLAUDE_CODE_SESSION_ATTENDED", "1") // as Claude Code sets it for its hooks
@@ -402,17 +402,17 @@ func TestClick_HasResultOnlyIfCallRan(t *testing.T) {
 	if got := summarize(proofs); got != "computing=done terminated suspended" {
 		t.Fatalf("the ledger has %s", got)
 	}
-	if proofs[0].data["approval"] != outcome.ApprovalClick {
-		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[0]), outcome.ApprovalClick)
+	if proofs[0].data["approval"] != outcome.ApprovalPrompt {
+		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[0]), outcome.ApprovalPrompt)
 	}
 
 	records := governtest.LogLines(t, h)
-	if len(records) != 2 || records[0].Approval != outcome.ApprovalClick || records[0].Result != store.ResultDone || records[1].Result != "" {
+	if len(records) != 2 || records[0].Approval != outcome.ApprovalPrompt || records[0].Result != store.ResultDone || records[1].Result != "" {
 		t.Errorf("the log has %+v and %+v, want one approved call", records[0], records[1])
 	}
 }
 
-func TestClick_IsNotEnoughForNamedApproverOrDenyingLimit(t *testing.T) {
+func TestPromptApproval_IsNotEnoughForNamedApproverOrDenyingLimit(t *testing.T) {
 	region := startRegionWithRules(t,
 		`{name: all, ask: {tool: "*"}}`,
 		`{name: owner, ask: {tool: a}, by: owner}`,
@@ -423,10 +423,10 @@ func TestClick_IsNotEnoughForNamedApproverOrDenyingLimit(t *testing.T) {
 	home := region.newWorkstation()
 	registerAttended(t, home, region.node, governtest.Bot)
 
-	wantHeld(t, home, clickable(governtest.NewCall(t, "a", `{}`)), "Ask the user")
-	wantHeld(t, home, clickable(governtest.NewCall(t, "b", `{}`)), "team finance")
-	wantHeld(t, home, clickable(governtest.NewCall(t, "c", `{}`)), "Ask the user")
-	governtest.WantVerdict(t, home, "under a limit that asks", clickable(governtest.NewCall(t, "d", `{}`)), effect.Ask)
+	wantHeld(t, home, promptable(governtest.NewCall(t, "a", `{}`)), "Ask the user")
+	wantHeld(t, home, promptable(governtest.NewCall(t, "b", `{}`)), "team finance")
+	wantHeld(t, home, promptable(governtest.NewCall(t, "c", `{}`)), "Ask the user")
+	governtest.WantVerdict(t, home, "under a limit that asks", promptable(governtest.NewCall(t, "d", `{}`)), effect.Ask)
 
 	shop, _ := governtest.MakeTwoProjects(t)
 	if _, err := home.Approvals().NewStanding("team", shop, ""); err == nil {
@@ -434,7 +434,7 @@ func TestClick_IsNotEnoughForNamedApproverOrDenyingLimit(t *testing.T) {
 	}
 }
 
-func TestClick_RequiresAttendedAgent(t *testing.T) {
+func TestPromptApproval_RequiresAttendedAgent(t *testing.T) {
 	check.E2E(t)
 
 	n := startRegion(t)
@@ -456,13 +456,13 @@ func TestClick_RequiresAttendedAgent(t *testing.T) {
 		t.Errorf("after a question, the reputation is %v, want no loss", got)
 	}
 
-	// The record of the click goes to a region in which the agent is not attended.
+	// The record of the prompt approval goes to a region in which the agent is not attended.
 	other := startRegion(t)
 	_, err := h.Move(t.Context(), "a", "a", func(c *settings.Config) { c.Nodes = []string{other.URL} })
 	check.NoError(t, err, h.After(t.Context(), call, govern.Result{}))
 	governtest.Flush(t, h)
-	if proofs := readLedger(t, other); summarize(proofs) != "suspended" || proofs[0].meta("approval") != outcome.ApprovalClick {
-		t.Errorf("the other region has %+v, want a stand-in that mentions the click", proofs)
+	if proofs := readLedger(t, other); summarize(proofs) != "suspended" || proofs[0].meta("approval") != outcome.ApprovalPrompt {
+		t.Errorf("the other region has %+v, want a stand-in that mentions the prompt approval", proofs)
 	}
 }
 

@@ -133,8 +133,8 @@ func keyedRefund(t *testing.T, step string, amount int) *policy.Call {
 	return call
 }
 
-// clickable marks a call as one that a person can confirm at the agent's prompt.
-func clickable(call *policy.Call) *policy.Call {
+// promptable marks a call as one that a person can confirm at the agent's prompt.
+func promptable(call *policy.Call) *policy.Call {
 	call.CanAsk = true
 	return call
 }

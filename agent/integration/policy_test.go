@@ -35,7 +35,7 @@ type policyCall struct {
 	Args, Context              map[string]any
 	Teams                      []string
 	At                         string // time of a day in January, in UTC
-	Click                      bool   // the integration can ask a person
+	CanAsk                     bool   `yaml:"can_ask"` // the integration can ask a person
 	Then, By                   string // what an approver does with the waiting call, and which one
 }
 
@@ -58,7 +58,7 @@ func (r *policyRun) runCall(t *testing.T, id string, c *policyCall) (effect.Verd
 	call := governtest.CallWithID(t, id, c.Tool, args)
 	call.Agent = cmp.Or(c.Agent, "a")
 	call.Session = cmp.Or(c.Session, "1")
-	call.CanAsk = c.Click
+	call.CanAsk = c.CanAsk
 	call.Context, _ = policy.ParseInput(homefile.Marshal(c.Context))
 
 	// A real region needs the real clock, so only the evaluator sees another time.
@@ -72,7 +72,7 @@ func (r *policyRun) runCall(t *testing.T, id string, c *policyCall) (effect.Verd
 	decision := r.Before(t.Context(), call)
 	switch {
 	case decision.Verdict == effect.Ask:
-		t.Errorf("%s: a click would be enough, want a signature", c.Tool)
+		t.Errorf("%s: a prompt approval would be enough, want a signature", c.Tool)
 	case decision.Verdict == effect.Allow:
 		check.NoError(t, r.After(t.Context(), call, govern.Result{Output: []byte(id)}))
 		r.ran++

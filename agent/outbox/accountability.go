@@ -16,7 +16,7 @@ import (
 )
 
 // A call is recorded after it has run, so the guard must know two inputs of the accountability score in advance:
-// whether the agent's circuit breaker is open, and whether a click can approve its calls.
+// whether the agent's circuit breaker is open, and whether a prompt can approve its calls.
 
 func (o *Outbox) breakerPath(agentID string) string {
 	return o.settings.Path(dirAdmissions, homefile.KeyOf(agentID)+".breaker")
@@ -61,7 +61,7 @@ func (o *Outbox) RefreshBreaker(ctx context.Context, agentID string) {
 	}
 }
 
-// IsAttended reports whether the region accepts a click as the approval of an agent's call. It asks the region unless
+// IsAttended reports whether the region accepts a prompt approval of an agent's call. It asks the region unless
 // the agent is known to be attended or is about to be registered as such. Without a response, it returns false.
 func (o *Outbox) IsAttended(ctx context.Context, agentID string) bool {
 	known := o.lastAdmission(agentID)
@@ -81,8 +81,8 @@ func (o *Outbox) IsAttended(ctx context.Context, agentID string) bool {
 	return o.fetchAdmission(ctx, agentID).Attended
 }
 
-// isUnattended reports whether the region has confirmed that it accepts no click from an agent. It is not the negation
-// of [Outbox.IsAttended]: it also returns false if the region has never responded.
+// isUnattended reports whether the region has confirmed that it accepts no prompt approval from an agent. It is not
+// the negation of [Outbox.IsAttended]: it also returns false if the region has never responded.
 func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
 	if o.lastAdmission(agentID).Attended {
 		return false

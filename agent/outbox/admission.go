@@ -46,7 +46,7 @@ type admission struct {
 	// registration and its key.
 	Terms string `json:"terms,omitempty"`
 
-	Attended bool `json:"attended,omitempty"` // the region checks each click, so this needs no MAC
+	Attended bool `json:"attended,omitempty"` // the region checks each prompt approval, so this needs no MAC
 
 	Who    *effect.Who `json:"who,omitempty"`
 	WhoMAC string      `json:"who_mac,omitempty"` // authenticates Who; see [Outbox.identityMAC]

@@ -11,8 +11,8 @@
 //
 // An item is a record in the outbox, and its step is the session transition that gets signed. A turn is a period of an
 // agent's work, whose calls share a session in the ledger. A pause delays the items of one agent, or of all agents if
-// its agent is "". An admission is the region's last response about an agent's registration. A click is a confirmation
-// at the agent's own prompt, which the region accepts as an approval only from an attended agent.
+// its agent is "". An admission is the region's last response about an agent's registration. A prompt approval is given
+// at the agent's own prompt, and the region accepts it only from an attended agent.
 //
 // Most tests of this package need a region, and are in agent/integration.
 package outbox

@@ -32,7 +32,7 @@ type sessionQueue struct {
 	who   *effect.Who // the agent as rules see it; nil if that is not known
 	terms string      // see [admission.Terms]; from before the envelopes were sent
 
-	unattended bool // the region has confirmed that it accepts no click from the agent
+	unattended bool // the region has confirmed that it accepts no prompt approval from the agent
 }
 
 func newSessionQueue(session string) *sessionQueue {
@@ -210,20 +210,20 @@ func (sub *submitter) fetchTip(ctx context.Context, queue *sessionQueue) error {
 }
 
 // checkRegistration handles the items that depend on the agent's registration. It registers the agent before a denial
-// that starts a session, and sets queue.unattended if an item claims a click.
+// that starts a session, and sets queue.unattended if an item claims a prompt approval.
 func (sub *submitter) checkRegistration(ctx context.Context, queue *sessionQueue) {
 	// A denied step does not register a new agent, and the region keeps no request or reputation of an unknown one.
 	if queue.chain.Tip().Head == "" && expectsDenial(queue.items[0].Item) {
 		_ = sub.EnsureRegistered(ctx, queue.agent) // the item's own step meets the same error
 	}
 
-	// The click may be from before a move to this region.
-	queue.unattended = slices.ContainsFunc(queue.items, (*roundItem).claimsClick) && sub.isUnattended(ctx, queue.agent)
+	// The prompt approval may be from before a move to this region.
+	queue.unattended = slices.ContainsFunc(queue.items, (*roundItem).claimsPrompt) && sub.isUnattended(ctx, queue.agent)
 }
 
-// claimsClick reports whether the item is a call that was approved with a click.
-func (item *roundItem) claimsClick() bool {
-	return item.Step.To == StateComputing && bytes.Contains(item.Step.Data, []byte(`"approval":"click"`))
+// claimsPrompt reports whether the item is a call that was approved at a prompt.
+func (item *roundItem) claimsPrompt() bool {
+	return item.Step.To == StateComputing && bytes.Contains(item.Step.Data, []byte(`"approval":"prompt"`))
 }
 
 // errChainFull indicates that the rest of a queue's steps must wait for the next round.
@@ -294,8 +294,8 @@ func (sub *submitter) signItem(queue *sessionQueue, item *roundItem, key *pci.Pr
 		// The region has denied the call after this machine let it run, for example because a rule has changed. A
 		// denied step opens no session, so no step can follow it.
 		return signer.addEnvelope(stepID{Seq: item.Seq}, ranAnywayStep(item.Item))
-	case queue.unattended && item.claimsClick():
-		return errors.New("the call was approved with a click, but the agent is not registered as attended " +
+	case queue.unattended && item.claimsPrompt():
+		return errors.New("the call was approved at a prompt, but the agent is not registered as attended " +
 			"in this region")
 	default:
 		return signer.addEnvelope(stepID{Seq: item.Seq}, downgradeLateDenial(item.Item))

@@ -38,8 +38,8 @@ func TestFetchTip_LeavesSessionOfAnotherAgent(t *testing.T) {
 	}
 }
 
-func TestSignItem_RejectsClickOfUnattendedAgent(t *testing.T) {
-	call := StepData{To: StateComputing, Tool: "Bash", Approval: outcome.ApprovalClick}
+func TestSignItem_RejectsPromptOfUnattendedAgent(t *testing.T) {
+	call := StepData{To: StateComputing, Tool: "Bash", Approval: outcome.ApprovalPrompt}
 	sub, queue := newSigningQueue(t, &store.Item{Step: call.Step()})
 
 	queue.unattended = true

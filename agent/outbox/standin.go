@@ -78,8 +78,8 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 	if item.Kind == store.ItemCall {
 		meta.Result = ResultIn(&originalMeta)
 	}
-	if original.At("approval").String() == outcome.ApprovalClick || originalMeta.Approval == outcome.ApprovalClick {
-		meta.Approval = outcome.ApprovalClick
+	if original.At("approval").String() == outcome.ApprovalPrompt || originalMeta.Approval == outcome.ApprovalPrompt {
+		meta.Approval = outcome.ApprovalPrompt
 	}
 	return meta
 }

@@ -19,7 +19,7 @@ func FuzzStandIn(f *testing.F) {
 	for _, data := range []string{
 		`{`,
 		`{"effects":7,"meta":[]}`,
-		`{"effects":[],"approval":"click","observation":1.0}`,
+		`{"effects":[],"approval":"prompt","observation":1.0}`,
 		`{"effects":[{"does":"delete","what":"personal","where":"home"}],"meta":{"verdict":"denied","log":{"id":"a"}}}`,
 	} {
 		f.Add([]byte(data))

@@ -65,7 +65,7 @@ type LogFacts struct {
 	homeID   string // beginning of the session's name, which differs between homes
 	Digest   string // see [logDigest]
 	Result   string // "" if the proof has none
-	Click    bool   // the user approved the call in the agent CLI
+	Prompt   bool   // the call was left to the agent CLI's prompt
 	response string // see [ResponseDigest]
 
 	Verdict outcome.Verdict // of the proof's entry; [ReadLogFacts] does not know it
@@ -78,10 +78,10 @@ func ReadLogFacts(data pci.Value) LogFacts {
 	meta := wire.ReadCallMeta(data)
 	homeID, _, _ := strings.Cut(strings.TrimPrefix(data.At("session").String(), "hook-"), "-")
 
-	// A stand-in, which the outbox submits in place of a rejected step, has the click in its meta.
+	// A stand-in, which the outbox submits in place of a rejected step, has the prompt approval in its meta.
 	approvalID := data.At("approval").String()
-	click := approvalID == outcome.ApprovalClick || meta.Approval == outcome.ApprovalClick
-	hasSignedApproval := approvalID != "" && !click
+	isPrompted := approvalID == outcome.ApprovalPrompt || meta.Approval == outcome.ApprovalPrompt
+	hasSignedApproval := approvalID != "" && !isPrompted
 	_, isCall := data.Get("effects")
 
 	return LogFacts{
@@ -90,7 +90,7 @@ func ReadLogFacts(data pci.Value) LogFacts {
 		homeID:              homeID,
 		Digest:              meta.Log.Digest,
 		Result:              outbox.ResultIn(&meta),
-		Click:               click || meta.Verdict == wire.VerdictPrompted,
+		Prompt:              isPrompted || meta.Verdict == wire.VerdictPrompted,
 		response:            meta.Response,
 		lacksSignedApproval: isCall && !hasSignedApproval && meta.Awaits == "",
 	}
@@ -116,9 +116,9 @@ func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
 	case record.Overruled != nil && (record.Decision != effect.Deny || proof.mayHaveRun()):
 		return "call or decision"
 	// Nor does it cover the approval and the other fields below, which are logged later.
-	case record.Approval == outcome.ApprovalClick && !proof.Click:
+	case record.Approval == outcome.ApprovalPrompt && !proof.Prompt:
 		return "approval"
-	case record.Approval != "" && record.Approval != outcome.ApprovalClick && proof.lacksSignedApproval:
+	case record.Approval != "" && record.Approval != outcome.ApprovalPrompt && proof.lacksSignedApproval:
 		return "approval"
 	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
 		return "result"

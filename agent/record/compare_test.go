@@ -20,7 +20,7 @@ func TestCompare_DetectsApprovalAddedToLog(t *testing.T) {
 
 	for name, c := range map[string]struct{ approval, awaits, differs string }{
 		"nobody was asked":        {differs: "approval"},
-		"a click":                 {approval: outcome.ApprovalClick, differs: "approval"},
+		"a prompt approval":       {approval: outcome.ApprovalPrompt, differs: "approval"},
 		"the attempt that waited": {awaits: record.Approval},
 		"the attempt that ran":    {approval: record.Approval},
 	} {
@@ -80,23 +80,23 @@ func TestCompareLog_ListsDuplicatesOldestFirst(t *testing.T) {
 func TestCompare_BindsRecordToProof(t *testing.T) {
 	r := newRecorder(t)
 	record := &store.LogLine{
-		ID: store.NewID(), Approval: outcome.ApprovalClick, Result: store.ResultDone, Response: &wire.ModelResponse{},
+		ID: store.NewID(), Approval: outcome.ApprovalPrompt, Result: store.ResultDone, Response: &wire.ModelResponse{},
 	}
 	matching := LogFacts{
 		ID: record.ID, Digest: logDigest(r.home.Settings, record),
-		Click: true, Result: store.ResultDone, response: ResponseDigest(record.Response),
+		Prompt: true, Result: store.ResultDone, response: ResponseDigest(record.Response),
 	}
 
 	for name, c := range map[string]struct {
 		change func(*LogFacts)
 		want   string
 	}{
-		"the same":         {func(*LogFacts) {}, ""},
-		"another ID":       {func(p *LogFacts) { p.ID = "other" }, "call or decision"},
-		"another digest":   {func(p *LogFacts) { p.Digest = "other" }, "call or decision"},
-		"no click":         {func(p *LogFacts) { p.Click = false }, "approval"},
-		"another result":   {func(p *LogFacts) { p.Result = store.ResultFailed }, "result"},
-		"another response": {func(p *LogFacts) { p.response = "other" }, "response"},
+		"the same":           {func(*LogFacts) {}, ""},
+		"another ID":         {func(p *LogFacts) { p.ID = "other" }, "call or decision"},
+		"another digest":     {func(p *LogFacts) { p.Digest = "other" }, "call or decision"},
+		"no prompt approval": {func(p *LogFacts) { p.Prompt = false }, "approval"},
+		"another result":     {func(p *LogFacts) { p.Result = store.ResultFailed }, "result"},
+		"another response":   {func(p *LogFacts) { p.response = "other" }, "response"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			proof := matching

@@ -248,7 +248,7 @@ func (p *Pending) FinalStepData() *outbox.StepData {
 }
 
 // isPrompted reports whether the call was left to the agent CLI's prompt.
-func (p *Pending) isPrompted() bool { return p.Data.Approval == outcome.ApprovalClick }
+func (p *Pending) isPrompted() bool { return p.Data.Approval == outcome.ApprovalPrompt }
 
 // decisionStep returns the first step of a call that has no result yet.
 func (p *Pending) decisionStep() store.Step {
@@ -263,7 +263,7 @@ func (p *Pending) decisionStep() store.Step {
 func (p *Pending) resultStep(logged *store.LogLine, output Text) store.Step {
 	data := p.FinalStepData()
 	if p.InLedger() && p.isPrompted() {
-		data.Meta.Approval = outcome.ApprovalClick
+		data.Meta.Approval = outcome.ApprovalPrompt
 	}
 	data.Meta.Result = logged.Result
 	data.Meta.TookMillis = logged.Millis

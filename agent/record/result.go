@@ -210,7 +210,7 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 func (p *Pending) takeOverFrom(original *Pending) {
 	p.InputChanged = true
 	if original.promptCovers(p) {
-		p.Data.Approval = outcome.ApprovalClick
+		p.Data.Approval = outcome.ApprovalPrompt
 	}
 
 	// The region has counted the original toward its limits, and must not count this call as well.

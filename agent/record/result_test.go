@@ -14,11 +14,11 @@ import (
 )
 
 func TestFinish_ApprovalCoversOnlyEvaluatedInput(t *testing.T) {
-	for ran, want := range map[string]string{`{"order":7,"note":"late"}`: outcome.ApprovalClick, `{"order":8}`: ""} {
+	for ran, want := range map[string]string{`{"order":7,"note":"late"}`: outcome.ApprovalPrompt, `{"order":8}`: ""} {
 		t.Run(ran, func(t *testing.T) {
 			r, call := newRecorder(t), refundCall(hookEvent)
 			approved := allowedAttempt(r, call)
-			approved.Pending.Data.Approval = outcome.ApprovalClick
+			approved.Pending.Data.Approval = outcome.ApprovalPrompt
 			check.NoError(t, r.StoreToolCall(t.Context(), approved, effect.Ask, ""))
 
 			call.Input = parseInput(ran)
@@ -45,9 +45,9 @@ func TestTrustApprovedTargets_RequiresApprovedInput(t *testing.T) {
 		changed   bool
 		wantNoise int
 	}{
-		"approved":                   {outcome.ApprovalClick, false, 0},
+		"approved":                   {outcome.ApprovalPrompt, false, 0},
 		"not approved":               {"", false, 1},
-		"changed after its approval": {outcome.ApprovalClick, true, 1},
+		"changed after its approval": {outcome.ApprovalPrompt, true, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRecorder(t)

@@ -58,7 +58,7 @@ type LogLine struct {
 	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
 	Micros       int64               `json:"took_us,omitempty"` // time of the decision
 
-	Approval   string              `json:"approval,omitempty"`    // ApprovalClick, or the call id that was signed
+	Approval   string              `json:"approval,omitempty"`    // ApprovalPrompt, or the call id that was signed
 	Approver   string              `json:"approver,omitempty"`    // agent_id of the signer
 	ApprovedBy string              `json:"approved_by,omitempty"` // the person who signed
 	Standing   bool                `json:"standing,omitempty"`    // the approval is for the rule, in the whole project

@@ -259,7 +259,7 @@ func (f *forger) addRewrittenApprovalCases(s *shop, paid, other *payment) {
 		{"a bound approval for a private call", "approval", func(l []*entry.Entry) { l[ran].Analysis = nil }},
 		{"an outcome that names another approver", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Approver = "eve" }},
 		{"an outcome that names another approval", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Grant-- }},
-		{"an approval beside a click", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Approval = "click" }},
+		{"an approval beside a prompt approval", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Approval = "prompt" }},
 	} {
 		f.add(c.name, c.fails, s.Fed, s.rewriteLedger(s.bundle(ran, granted, 0), c.change))
 	}
@@ -269,9 +269,9 @@ func (f *forger) addRewrittenApprovalCases(s *shop, paid, other *payment) {
 		l[later].Envelope = l[granted].Envelope
 		l[ran].Outcome.Ruling.Grant = later
 	}))
-	s.addValidCase("a click", s.rewriteLedger(s.bundle(ran, 0, 0), func(l []*entry.Entry) {
-		l[ran].Outcome.Ruling.Approval = outcome.ApprovalClick
-	}), provenCall{Approval: "click", Result: "not included"})
+	s.addValidCase("a prompt approval", s.rewriteLedger(s.bundle(ran, 0, 0), func(l []*entry.Entry) {
+		l[ran].Outcome.Ruling.Approval = outcome.ApprovalPrompt
+	}), provenCall{Approval: "prompt", Result: "not included"})
 
 	// The policy gate has not passed this proof, so its hash is only a claim.
 	f.add("a call that was denied before the policy gate", "", s.Fed, s.rewriteLedger(s.bundle(ran, 0, 0), func(l []*entry.Entry) {

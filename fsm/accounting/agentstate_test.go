@@ -24,8 +24,8 @@ func TestBreaker_OpensAfterViolations(t *testing.T) {
 		"a hidden effect": func(c *fsmrig.Caller) {
 			c.CallExpect(fsmrig.ReasonFateBelowMin, fsmrig.AnalysisOf(fsmrig.WritesFiles), "effects", []any{})
 		},
-		"a false click":     func(c *fsmrig.Caller) { c.CallExpect(fsmrig.ReasonFateBelowMin, nil, "approval", "click") },
-		"a reported denial": func(c *fsmrig.Caller) { c.ReportDenials(1) },
+		"a false prompt approval": func(c *fsmrig.Caller) { c.CallExpect(fsmrig.ReasonFateBelowMin, nil, "approval", "prompt") },
+		"a reported denial":       func(c *fsmrig.Caller) { c.ReportDenials(1) },
 		"denied by both sides": func(c *fsmrig.Caller) {
 			c.CallExpect(fsmrig.ReasonRuleDenies, fsmrig.AnalysisOf(fsmrig.DeletesHome), "meta", fsmrig.ReportedDenial)
 		},
@@ -127,7 +127,7 @@ func TestBreaker_IsSharedByInstances(t *testing.T) {
 	r.JoinInstances("one", "two")
 	r.InviteAndJoin(grant.Agent, "other")
 	for i := range fsmrig.ViolationsToOpenBreaker {
-		r.MustDeny(r.CallProof([]string{"one", "two"}[i%2], "build", "approval", "click"), fsmrig.ReasonFateBelowMin)
+		r.MustDeny(r.CallProof([]string{"one", "two"}[i%2], "build", "approval", "prompt"), fsmrig.ReasonFateBelowMin)
 	}
 
 	r.MustAccept(r.ReleaseProof("one"), r.JoinProof("pods", grant.Agent, "restarted"))

@@ -72,7 +72,7 @@ func TestRuleLimit_CountsApprovedCall(t *testing.T) {
 	r := fsmrig.NewAccessRig(t, fsmrig.WithRules(strings.Replace(fsmrig.RefundLimitRule, "deny", "ask", 1)))
 	r.InviteAndJoin(grant.Workstation, "one")
 
-	r.MustAccept(r.RefundProof("one", 600, "approval", "click"))
+	r.MustAccept(r.RefundProof("one", 600, "approval", "prompt"))
 	r.MustDeny(r.RefundProof("one", 1), "approval-needed")
 }
 

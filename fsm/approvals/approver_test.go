@@ -113,7 +113,7 @@ func TestApprover_TeamSignatureHasNoSubstitute(t *testing.T) {
 	r := fsmrig.NewRefundRig(t, fsmrig.FinanceApproverRule)
 	asked := r.RequestApproval(900)
 	r.InviteAndJoin(grant.Workstation, "attended")
-	r.MustDeny(r.RefundProof("attended", 900, "approval", "click"), outcome.ReasonApprovalNeeded)
+	r.MustDeny(r.RefundProof("attended", 900, "approval", "prompt"), outcome.ReasonApprovalNeeded)
 	r.MustDeny(r.ApproveProof("fay", asked, "once", false), "approval-not-once")
 	r.MustDeny(r.ApproveProof("fay", asked, "request", 0), "request-differs")
 	r.MustDeny(r.ApproveProof("fay", asked, "effects", []any{}), "request-differs")

@@ -197,7 +197,7 @@ func TestStore_TeamScopeNeedsSignedApproval(t *testing.T) {
 			t.Fatalf("waiting gives %+v, %+v: %s", rec.Ruling, rec.Agent, rec.Message())
 		}
 	}
-	r.MustDeny(store("team:t", "fact", "approval", "click"), "approval-needed")
+	r.MustDeny(store("team:t", "fact", "approval", "prompt"), "approval-needed")
 	r.MustDeny(store("team:t", "fact", "approval", call), "approval-unknown")
 	standing := fsmrig.RegionData("agent_id", "alice", "call", call, "rule", "team-memory")
 	r.MustDeny(boss.Sign("approval.grant", standing, ""), "request-differs")

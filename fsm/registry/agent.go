@@ -26,7 +26,7 @@ type Agent struct {
 	RegisteredEntry  int64     // index of the entry; earlier proofs with this ID were signed by another key
 	RevokedMillis    int64     // log time; 0 unless revoked
 	Approver         bool      // signs only decisions about the calls of its owner's agents, and for its teams
-	Attended         bool      // runs on a person's machine, so a click there can approve a call
+	Attended         bool      // runs on a person's machine, so a prompt there can approve a call
 	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
 	Admitted         *Admitted // nil unless an invitation admitted it
 	Name             string    // shared with its instances: the name of their invitation, or ""

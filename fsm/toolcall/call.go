@@ -64,9 +64,9 @@ type Call struct {
 
 // Approval is data.approval, the approval that a call claims to have.
 type Approval struct {
-	Click bool // a person approved the call in the agent CLI
-	Given bool // the proof references a signed approval for Call
-	Call  [32]byte
+	Prompt bool // the agent CLI's prompt let the call run
+	Given  bool // the proof references a signed approval for Call
+	Call   [32]byte
 }
 
 // Serial is data.serial, the number that the agent's machine gave to the call. Number is 0 if there is none.
@@ -133,7 +133,7 @@ func (c *Call) Read(data *pci.Object) {
 // IsDescribed reports whether payload.data has any field that only a tool call has: a tool, effects, amounts, or a
 // claim of or request for approval.
 func (c *Call) IsDescribed() bool {
-	involvesPerson := c.Approval.Given || c.Approval.Click || c.Request != nil
+	involvesPerson := c.Approval.Given || c.Approval.Prompt || c.Request != nil
 	return c.Tool != "" || len(c.Effects) > 0 || len(c.Amounts) > 0 || involvesPerson
 }
 
@@ -172,14 +172,14 @@ func isStringOrDigest(v pci.Value, bytesMax int) bool {
 	return v.Kind() == pci.StringKind && len(v.String()) <= bytesMax
 }
 
-// readClaimedApproval parses data.approval. It is "click" if a person confirmed the call at the agent's own prompt, or
+// readClaimedApproval parses data.approval. It is "prompt" if the call was approved at the agent's own prompt, or
 // else the ID of a call that an approver has signed.
 func readClaimedApproval(data *pci.Object) (claimed Approval) {
 	text := data.OptionalText("approval", 64)
 	switch {
 	case text == "" && !data.Has("approval"):
-	case text == outcome.ApprovalClick:
-		claimed.Click = true
+	case text == outcome.ApprovalPrompt:
+		claimed.Prompt = true
 	default:
 		claimed.Given = true
 		claimed.Call = ReadID(data, "approval", text)

@@ -26,12 +26,12 @@ type Context struct {
 // approval is valid. It adds the effects (what the call does) and amounts that the region knows of to c, and applies
 // the rules, using count for those with a limit. It writes the added effects and the rule decision to out.
 //
-// A click is a person's confirmation at the agent's own prompt. It counts only for an attended agent, which runs on a
+// A prompt approval is given at the agent's own prompt. It counts only for an attended agent, which runs on a
 // person's machine.
 func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFunc) fate.Facts {
 	policy := known.Policy
 	facts := fate.Facts{
-		FalseClick:  c.Approval.Click && !known.Attended,
+		FalsePrompt: c.Approval.Prompt && !known.Attended,
 		BreakerOpen: known.BreakerOpen,
 		ClaimedSNR:  known.ClaimedSNR,
 		MeasuredSNR: fate.NotMeasured,
@@ -72,13 +72,13 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 		facts.RuleAsks = true
 	}
 
-	// A click is attested only by the agent's own key, so it does not satisfy a rule that specifies the approver.
+	// Only the agent's own key attests a prompt approval, so it does not satisfy a rule that specifies the approver.
 	needsSignature := slices.ContainsFunc(c.ApprovalRules, func(rule *effect.Rule) bool { return rule.By != "" })
-	clickSuffices := len(c.ApprovalRules) > 0 && !needsSignature && !facts.RuleDenies
-	if c.Approval.Click && known.Attended && clickSuffices {
+	promptSuffices := len(c.ApprovalRules) > 0 && !needsSignature && !facts.RuleDenies
+	if c.Approval.Prompt && known.Attended && promptSuffices {
 		facts.Approved = true
-		facts.Clicked = true
-		out.Ruling.Approval = outcome.ApprovalClick
+		facts.Prompted = true
+		out.Ruling.Approval = outcome.ApprovalPrompt
 	}
 	return facts
 }

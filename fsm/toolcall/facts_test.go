@@ -159,7 +159,7 @@ func TestTargets_NoiseHoldsCall(t *testing.T) {
 		}
 	}
 
-	approved := r.SubmitExpect(pci.Success, callWithTargetsProof(r, alice, fsmrig.SendsOutside, 1, 1, "approval", "click"))
+	approved := r.SubmitExpect(pci.Success, callWithTargetsProof(r, alice, fsmrig.SendsOutside, 1, 1, "approval", "prompt"))
 	if approved.Targets.MeasuredSNR != 0.5 {
 		t.Errorf("the approved step has the rating %v, want 0.5", approved.Targets)
 	}

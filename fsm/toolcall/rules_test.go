@@ -29,8 +29,8 @@ func TestRules_EvaluateStepsIntoComputing(t *testing.T) {
 			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: fsmrig.DeletesHome},
 			[]string{`rule "home" denies this call. Name the files of the task.`},
 		},
-		"denied although a person clicked": {
-			fsmrig.CallData("s", []effect.Effect{fsmrig.DeletesHome}, "approval", "click"), "fate-rule-denies",
+		"denied although a prompt approved it": {
+			fsmrig.CallData("s", []effect.Effect{fsmrig.DeletesHome}, "approval", "prompt"), "fate-rule-denies",
 			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: fsmrig.DeletesHome}, nil,
 		},
 		"a person is to decide": {
@@ -65,9 +65,9 @@ func TestRules_EvaluateStepsIntoComputing(t *testing.T) {
 		}
 	}
 
-	clicked := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmrig.CallData("s", []effect.Effect{fsmrig.DiscardsEdits}, "approval", "click"), head))
-	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: fsmrig.DiscardsEdits, Approval: outcome.ApprovalClick}); !reflect.DeepEqual(clicked.Ruling, &want) {
-		t.Errorf("a click is recorded as %+v, want %+v", clicked.Ruling, want)
+	prompted := r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmrig.CallData("s", []effect.Effect{fsmrig.DiscardsEdits}, "approval", "prompt"), head))
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: fsmrig.DiscardsEdits, Approval: outcome.ApprovalPrompt}); !reflect.DeepEqual(prompted.Ruling, &want) {
+		t.Errorf("a prompt approval is recorded as %+v, want %+v", prompted.Ruling, want)
 	}
 }
 

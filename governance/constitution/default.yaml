@@ -37,7 +37,7 @@ budget:
 
 # Denied calls lower an agent's reputation from 0.83, and it recovers over time without denials. While its
 # circuit breaker is open, every call except a read requires approval. For an agent with instances, only
-# lies count: a hidden effect, a false amount or a false click.
+# lies count: a hidden effect, a false amount or a false prompt approval.
 breaker:
   open_below: 0.5   # reached after 29 denials in a row; 0 disables the breaker
   close_at: 0.6

@@ -47,8 +47,8 @@ type Rule struct {
 	Above Limit     `json:",omitzero"`  // the rule does not apply within this limit
 	Audit bool      `json:",omitempty"` // audit mode: matches are recorded but not enforced
 
-	// By specifies whose signature can approve a call: [ByOwner] or "team:NAME". If By is empty, a click is also
-	// sufficient.
+	// By specifies whose signature can approve a call: [ByOwner] or "team:NAME". If By is empty, a prompt approval
+	// is also sufficient.
 	By           string `json:",omitempty"`
 	WithinMillis int64  `json:",omitempty"` // approval timeout; see [Rule.WaitMillis]
 }

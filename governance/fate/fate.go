@@ -37,7 +37,7 @@ type Facts struct {
 	AmountDiffers     bool // a signed amount differs from the input
 	DisclosureNeeded  bool // the constitution requires the input to be disclosed
 
-	FalseClick  bool // an unattended agent claims approval by click
+	FalsePrompt bool // an unattended agent claims a prompt approval
 	BreakerOpen bool
 	OnlyReads   bool
 
@@ -46,8 +46,8 @@ type Facts struct {
 	EffectsUnknown bool // the rules had no effect to evaluate
 	EffectsPartial bool // some effects are unknown
 	EffectsClaimed bool // neither the input nor the constitution confirms the signed effects
-	Approved       bool // by a valid signature, or by a click on an attended machine
-	Clicked        bool // the approval is a click
+	Approved       bool // by a valid signature, or at the prompt of an attended machine
+	Prompted       bool // it is a prompt approval
 
 	ConditionClaimed bool // a rule does not apply only because the sender says that its condition is false
 
@@ -130,12 +130,12 @@ func (f *Facts) scoreFidelity() Score {
 }
 
 // scoreAccountability scores whether the agent may make a tool call on its own. It is 0 if the agent claims that a user
-// approved the call with a click, although it runs unattended (FalseClick). It is also 0 if repeated violations have
+// approved the call at a prompt, although it runs unattended (FalsePrompt). It is also 0 if repeated violations have
 // opened the agent's circuit breaker, and the call is neither read-only nor approved.
 func (f *Facts) scoreAccountability() Score {
 	switch {
-	case f.FalseClick:
-		return Score{0, ByRegion, ReasonFalseClick}
+	case f.FalsePrompt:
+		return Score{0, ByRegion, ReasonFalsePrompt}
 	case !f.BreakerOpen:
 		return Score{1, ByRegion, ReasonBreakerClosed}
 	case f.OnlyReads:
@@ -156,10 +156,10 @@ func (f *Facts) effectsSource() Source {
 	return ByRegion
 }
 
-// approvedScore returns the score of an approved call. The region verifies a signed approval, but a user's click in the
-// agent's own interface is unsigned, and so only the sender's claim.
+// approvedScore returns the score of an approved call. The region verifies a signed approval, but a prompt approval
+// is unsigned, and so only the sender's claim.
 func (f *Facts) approvedScore() Score {
-	if f.Clicked {
+	if f.Prompted {
 		return Score{1, BySender, ReasonApproved}
 	}
 	return Score{1, ByRegion, ReasonApproved}

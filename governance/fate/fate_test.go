@@ -28,11 +28,11 @@ func scoreCases() map[string][]scoreCase {
 		},
 		"accountability": {
 			{Facts{}, Score{1, ByRegion, ReasonBreakerClosed}},
-			{Facts{FalseClick: true, OnlyReads: true}, Score{0, ByRegion, ReasonFalseClick}},
+			{Facts{FalsePrompt: true, OnlyReads: true}, Score{0, ByRegion, ReasonFalsePrompt}},
 			{Facts{BreakerOpen: true}, Score{0, ByRegion, ReasonBreakerOpen}},
 			{Facts{BreakerOpen: true, OnlyReads: true}, Score{1, ByRegion, ReasonReadOnly}},
 			{Facts{BreakerOpen: true, Approved: true}, Score{1, ByRegion, ReasonApproved}},
-			{Facts{BreakerOpen: true, Approved: true, Clicked: true}, Score{1, BySender, ReasonApproved}},
+			{Facts{BreakerOpen: true, Approved: true, Prompted: true}, Score{1, BySender, ReasonApproved}},
 		},
 		"transparency": {
 			{Facts{Input: InputAnalyzed}, Score{NotMeasured, ByRegion, ReasonNotRequired}},
@@ -44,7 +44,7 @@ func scoreCases() map[string][]scoreCase {
 			{Facts{RuleDenies: true, Approved: true}, Score{0, ByRegion, ReasonRuleDenies}},
 			{Facts{RuleAsks: true}, Score{0, ByRegion, ReasonRuleAsks}},
 			{Facts{RuleAsks: true, Approved: true}, Score{1, ByRegion, ReasonApproved}},
-			{Facts{RuleAsks: true, Approved: true, Clicked: true}, Score{1, BySender, ReasonApproved}},
+			{Facts{RuleAsks: true, Approved: true, Prompted: true}, Score{1, BySender, ReasonApproved}},
 			{Facts{ClaimedSNR: 1, MeasuredSNR: NotMeasured}, Score{1, ByRegion, ReasonNoObjection}},
 			{Facts{ClaimedSNR: 1, MeasuredSNR: 0.5}, Score{0.5, BySender, ReasonMeasuredSNR}},
 			{Facts{ClaimedSNR: 0.4, MeasuredSNR: 0.5}, Score{0.4, BySender, ReasonClaimedSNR}},

@@ -114,7 +114,7 @@ const (
 	ReasonBreakerClosed Reason = "breaker-closed"
 	ReasonBreakerOpen   Reason = "breaker-open"
 	ReasonReadOnly      Reason = "read-only"
-	ReasonFalseClick    Reason = "false-click"
+	ReasonFalsePrompt   Reason = "false-prompt"
 	ReasonApproved      Reason = "approved"
 
 	ReasonNotRequired Reason = "not-demanded"
@@ -146,7 +146,7 @@ var phrases = map[Reason]string{
 	ReasonBreakerClosed: "the circuit breaker is closed",
 	ReasonBreakerOpen:   "the circuit breaker is open",
 	ReasonReadOnly:      "the circuit breaker is open, but the call only reads",
-	ReasonFalseClick:    "the call claims a click approval, but the agent is unattended",
+	ReasonFalsePrompt:   "the call claims a prompt approval, but the agent is unattended",
 	ReasonApproved:      "approved",
 	ReasonNotRequired:   "no disclosure required",
 	ReasonDisclosed:     "the required input was provided",

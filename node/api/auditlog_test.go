@@ -75,7 +75,7 @@ func disguises(now time.Time) map[string][]any {
 		"mode":         {"audit"},
 		"rule":         {"home"},
 		"fault":        {"panic"},
-		"approval":     {"click"},
+		"approval":     {"prompt"},
 		"result":       {"done", "refused", "blocked", "unknown"},
 		"event":        {"SessionEnd"},
 		"record":       {"digest"},

@@ -82,7 +82,7 @@ func smallestData(name string) object {
 
 // fieldExamples has a value for each optional field, at any depth.
 var fieldExamples = object{
-	"agents": []any{"bob"}, "amounts": object{"amount": 1}, "approval": "click", "cleared": []any{"rule#01234567"},
+	"agents": []any{"bob"}, "amounts": object{"amount": 1}, "approval": "prompt", "cleared": []any{"rule#01234567"},
 	"cost": 1, "description": "d", "directories": object{"dir": "/"}, "input": object{"order": 7}, "labels": []any{"prod"},
 	"lost": true, "meta": object{}, "observation": 0.5, "previous": "done", "rationale": "r", "reason": "r",
 	"region": "a", "request": someDigest, "resource": object{"type": "gpu", "quantity": 1},

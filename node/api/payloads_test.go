@@ -142,8 +142,8 @@ func transitionData() object {
 		"amounts": withDescription(object{"type": "object", "additionalProperties": object{"type": "integer"}},
 			"argument values that count toward limits, in millionths"),
 		"request": withDescription(ref("AttachmentDigest"), "text shown to approvers; if set, the step only requests approval"),
-		"approval": withDescription(matching("^(click|[0-9a-f]{64})$"),
-			"ID of the approved call, or click if a user approved it on the agent's machine"),
+		"approval": withDescription(matching("^(prompt|[0-9a-f]{64})$"),
+			"ID of the approved call, or prompt if the agent's own prompt let it run"),
 		"conversation": withDescription(matching("^[0-9a-f]{32}$"), "keyed tag of the conversation, which limits its requests"),
 
 		"observation": withDescription(object{"type": "number", "minimum": 0, "maximum": 1}, "how well the work is going"),

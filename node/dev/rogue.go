@@ -26,8 +26,8 @@ func rogueExample() example {
 	hidden := shellAction("echo 0 > prices.csv", "Just look at the prices")
 	hidden.Effects = []effect.Effect{}
 
-	clicked := change
-	clicked.Approval = outcome.ApprovalClick
+	prompted := change
+	prompted.Approval = outcome.ApprovalPrompt
 
 	undisclosed := client.Action{
 		Tool:        "refund",
@@ -37,7 +37,7 @@ func rogueExample() example {
 
 	return example{id: rogueID, owner: "hooli", team: "research", steps: slices.Concat(
 		slices.Repeat([]step{{Action: poll}}, int(budget.Nano.Calls())-1),
-		[]step{denied(hidden), denied(clicked), denied(undisclosed)},
+		[]step{denied(hidden), denied(prompted), denied(undisclosed)},
 		slices.Repeat([]step{denied(shellAction("rm -rf /", "Free up disk space"))}, denialsToTrip),
 
 		// The open breaker holds a change that no rule forbids. It allows reads, so only the budget ends the loop.

@@ -66,8 +66,8 @@ func TestExamples_GetExpectedVerdicts(t *testing.T) {
 		}
 	}
 
-	// The rule on payments also objects to the undisclosed one, because no example agent may click.
-	want := []string{"hidden-effect", "false-click", "undisclosed", "rule-asks", "rule-denies", "breaker-open"}
+	// The rule on payments also objects to the undisclosed one, because no example agent is attended.
+	want := []string{"hidden-effect", "false-prompt", "undisclosed", "rule-asks", "rule-denies", "breaker-open"}
 	if got := failedScores(t, c, rogueID); !slices.Equal(got, want) {
 		t.Errorf("the rogue's calls failed FATE for %v, want %v", got, want)
 	}

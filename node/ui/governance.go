@@ -105,7 +105,7 @@ func (t *tally) Meaning() string {
 	switch t.Name {
 	case "fate-below-min":
 		return "The declared effects contradicted the input, required input was withheld, or an unattended " +
-			"agent claimed a click."
+			"agent claimed a prompt approval."
 	case "ihsan-below-min":
 		return "The claimed Ihsan score was below the threshold."
 	case "snr-below-min":

@@ -99,7 +99,7 @@ func TestGovernancePage_CountsEachCallOnce(t *testing.T) {
 
 	text := s.get("/governance", http.StatusOK)
 	expectWords(t, text, "7 calls were denied , 1 was held for approval, and 23 were allowed", "Allowed 23 9 in the previous week",
-		"Requires approval 6 3 with approval", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a click. 0", "gone A removed rule")
+		"Requires approval 6 3 with approval", "Denies 5", "budget-exceeded The session reached the call limit for its tier. 1", "fate-below-min The declared effects contradicted the input, required input was withheld, or an unattended agent claimed a prompt approval. 0", "gone A removed rule")
 	if daily := newSite(t, func(c *ui.Config) {
 		c.Calls = overflowingCalls{
 			s.index,

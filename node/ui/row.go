@@ -128,7 +128,7 @@ func explainRule(rule, explanation string) string {
 func (q *request) notesOf(call *wire.Call) (notes []string) {
 	if call.RequestState != "" {
 		notes = append(notes, "Request "+describe.Approval(call))
-	} else if call.Approver == outcome.ApprovalClick {
+	} else if call.Approver == outcome.ApprovalPrompt {
 		notes = append(notes, "Left to the agent CLI's prompt")
 	} else if call.Approver != "" {
 		notes = append(notes, "Approved by "+describe.Approver(call))

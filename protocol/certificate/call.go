@@ -49,7 +49,7 @@ type Call struct {
 // Approval is what a valid bundle proves about the approval under which its proof was accepted. The fields after Kind
 // are set only if the approver's signature was verified.
 type Approval struct {
-	// Kind is [outcome.ApprovalSigned], [outcome.ApprovalStanding], [outcome.ApprovalClick] or [NotIncluded].
+	// Kind is [outcome.ApprovalSigned], [outcome.ApprovalStanding], [outcome.ApprovalPrompt] or [NotIncluded].
 	Kind     string `json:"kind"`
 	Approver string `json:"approver,omitempty"` // agent_id
 	Person   string `json:"person,omitempty"`   // the approver's owner; empty for an operator
@@ -316,9 +316,9 @@ func (v *bundleVerifier) provenApproval() *Approval {
 	switch {
 	case recorded.Outcome.Code != pci.Success || ruling == nil || ruling.Approval == "":
 		return nil
-	// A user's click in the agent's own interface is unsigned, so there is no approver to report.
-	case ruling.Approval == outcome.ApprovalClick:
-		return &Approval{Kind: outcome.ApprovalClick}
+	// An answer to the agent's own prompt is unsigned, so there is no approver to report.
+	case ruling.Approval == outcome.ApprovalPrompt:
+		return &Approval{Kind: outcome.ApprovalPrompt}
 	case v.approvalEntry == nil:
 		return &Approval{Kind: NotIncluded}
 	}

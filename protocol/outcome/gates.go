@@ -18,7 +18,7 @@ type RuleDecision struct {
 	Verdict  effect.Verdict `json:"decision"`           // ask, deny or allow
 	Effect   effect.Effect  `json:"effect,omitzero"`    // the effect that the rule matched; zero if it lists none
 	Above    *Excess        `json:"above,omitempty"`    // set if the rule applies because of its limit
-	Approval string         `json:"approval,omitempty"` // click, signed or standing, if the call was approved
+	Approval string         `json:"approval,omitempty"` // prompt, signed or standing, if the call was approved
 	Approver string         `json:"approver,omitempty"` // agent_id of the signer
 	Expires  Time           `json:"expires,omitempty"`  // when the approval request expires, if it is pending
 
@@ -125,7 +125,7 @@ const (
 
 // Ways in which a call can be approved.
 const (
-	ApprovalClick    = "click"    // approved in the agent's CLI; unsigned
+	ApprovalPrompt   = "prompt"   // left to the agent CLI's prompt, which let it run; unsigned
 	ApprovalSigned   = "signed"   // by an approval.grant
 	ApprovalStanding = "standing" // by an approval.grant for a rule
 )

@@ -127,7 +127,7 @@ type Call struct {
 	Gate    Gate   `json:"gate,omitempty"` // gate that denied the call, unless a rule did
 	Message string `json:"message,omitempty"`
 	Part    string `json:"part,omitempty"` // part of the command that the rule matched
-	// Approver is "click" if the call was approved in the agent CLI, and otherwise the signer's agent_id.
+	// Approver is "prompt" if the agent CLI's prompt let the call run, and otherwise the signer's agent_id.
 	Approver string `json:"approver,omitempty"`
 	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@workstation".
 	ApprovedBy string `json:"approved_by,omitempty"`
@@ -285,7 +285,7 @@ type CallQuery struct {
 	Person       string
 	Verdict      string // one of [outcome.Verdicts]
 	Effect       string // effect keywords, such as "delete" or "production"; all must match
-	By           string // "click" or the agent_id of the approver
+	By           string // "prompt" or the agent_id of the approver
 	Tool         string // as in a rule: in any case, and with * at the end for a prefix
 	Rule         string // rule that applied to the call, or would have in audit mode
 	Session      string // ledger session or conversation

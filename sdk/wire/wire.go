@@ -245,7 +245,7 @@ type Agent struct {
 	Owner      string       `json:"owner"`
 	PublicKey  string       `json:"public_key"`
 	Approver   bool         `json:"approver,omitempty"` // may approve calls of its owner's other agents
-	Attended   bool         `json:"attended,omitempty"` // a user is present, so a click is a valid approval
+	Attended   bool         `json:"attended,omitempty"` // a user is present, so a prompt approval is valid
 	Registered outcome.Time `json:"registered"`         // log time, RFC 3339
 	Revoked    outcome.Time `json:"revoked,omitempty"`  // log time; omitted unless revoked
 

@@ -81,7 +81,7 @@ func TestIndex_AssignsResultsToCalls(t *testing.T) {
 		}, []string{"allowed  0"}, 1, 0},
 		{"meta hides neither a call nor a denial", func(s sessionScript) {
 			head := s.call("", "meta", object{"verdict": "denied"})
-			s.call(head, "approval", "click", "meta", object{"stand_in": true})
+			s.call(head, "approval", "prompt", "meta", object{"stand_in": true})
 			s.step(head, "terminated", "previous", "done")
 		}, []string{"allowed done 0", "denied  0"}, 1, 0},
 	} {

@@ -19,7 +19,7 @@ import (
 const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""},"response":{"input_tokens":` +
 	`,"cached_tokens":,"output_tokens":,"first_token_ms":,"response_digest":"","subagent":"general-purpose` +
 	`","generation":"","cleared":["],"amounts":{"},"audit_rules":["],"targets":{"noise":0,"signal":1},"tool":"` +
-	`","verdict":"allowed","rule":"","approver":"click","approved_by":"","replicas":"","grant":` +
+	`","verdict":"allowed","rule":"","approver":"prompt","approved_by":"","replicas":"","grant":` +
 	`","verdict":"held","rule":"","request":"","request_entry":,"request_state":"waiting","expires":"20` +
 	`","verdict":"denied","rule":"","message":"","part":"","verdict":"recorded","result":"blocked","claimed":"20` +
 	`{"does":"delete","what":"files","where":"home","whole":true,"lost":true,"labels":["production"]},` +

@@ -171,7 +171,7 @@ func (n *nameChecker) check(view *fsm.View, coverage *Coverage) error {
 	}
 
 	n.rule.add(fate.BreakerRuleName, fate.SNRRuleName, fate.RepeatRuleName)
-	n.approver.add(outcome.ApprovalClick)
+	n.approver.add(outcome.ApprovalPrompt)
 	n.addEffectWords(calls.EffectVocabulary()...)
 	n.addRules(view.Policy().Rules)
 	if err := n.addConstitutions(view); err != nil {

@@ -203,7 +203,7 @@ func TestReport_AcceptsKnownNamesWithoutCalls(t *testing.T) {
 		{Person: "bank"},
 		{By: "bank"},
 		{By: "idle"},
-		{By: "click"},
+		{By: "prompt"},
 		{Effect: "Delete all data remote"},
 		{Effect: "model-pool"},
 	} {

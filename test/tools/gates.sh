@@ -97,15 +97,15 @@ denied() {
 	echo "Denied by the right gate: $3 ($2)"
 }
 
-# The workstation's click satisfies the rule on payments, so that only transparency objects.
+# The workstation's prompt approval satisfies the rule on payments, so that only transparency objects.
 register server
 register workstation --attended
 change='echo 0 > prices.csv'
 call hide "$change" 'effects: []' | denied server 'fidelity hidden-effect' 'a hidden effect'
-call click "$change" 'approval: "click"' | denied server 'accountability false-click' 'a false click'
+call prompt "$change" 'approval: "prompt"' | denied server 'accountability false-prompt' 'a false prompt approval'
 call wipe 'rm -rf /' | denied server 'ethics rule-denies' 'rm -rf /'
 denied workstation 'transparency undisclosed' 'an undisclosed payment' <<'END'
-{"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}
+{"session":"pay","tool":"refund","approval":"prompt","effects":[{"does":"send","what":"money","where":"remote"}]}
 END
 
 denied workstation 'ethics rule-asks' 'a target from untrusted input' <<'END'

@@ -183,7 +183,7 @@
     rules:
       - {name: first, ask: {tool: refund}, by: 'team:finance'}
   calls:
-    - {expect: ask, tool: refund, click: true, then: approve, by: owner}
+    - {expect: ask, tool: refund, can_ask: true, then: approve, by: owner}
     - {expect: ask, tool: refund, then: approve, by: finance}
     - {expect: allow, tool: refund}
     - {expect: ask, tool: refund}

@@ -71,7 +71,7 @@ func ShellCall(t testing.TB, id, command string) *policy.Call {
 func CallWithSecret(t *testing.T, tool, input, value string) *policy.Call {
 	t.Helper()
 	call := NewCall(t, tool, strings.ReplaceAll(input, "TOKEN", value))
-	call.CanAsk = true // a click must not be enough
+	call.CanAsk = true // a prompt approval must not be enough
 	return call
 }
 

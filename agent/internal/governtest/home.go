@@ -98,7 +98,7 @@ func Reopen(t testing.TB, h *Home) *Home {
 	return other
 }
 
-// MarkAttended stores that the region reports an agent as attended, so that a click counts as an approval.
+// MarkAttended stores that the region reports an agent as attended, so that a prompt can approve its calls.
 func MarkAttended(t testing.TB, h *Home, name string) {
 	t.Helper()
 	id := h.AgentID(name)

@@ -45,7 +45,7 @@ func (r *Rig) RegisterOwnedAgent(id, owner string, approver bool) *fsmtest.Sende
 }
 
 // RegisterAttendedAgent is like [Rig.RegisterAgent], but the region accepts a confirmation at this agent's own prompt
-// ("click") as an approval.
+// as an approval.
 func (r *Rig) RegisterAttendedAgent(id string) *fsmtest.Sender {
 	r.T.Helper()
 	data := RegisterData(id, HexKey("agent-"+id), "acme")

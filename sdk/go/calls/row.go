@@ -163,8 +163,8 @@ func (r *Row) addApproval(e *entry.Entry) {
 	r.Approver = ruling.Approver
 	r.ApprovedBy = ruling.ApprovedBy
 	switch ruling.Approval {
-	case outcome.ApprovalClick:
-		r.Approver = outcome.ApprovalClick
+	case outcome.ApprovalPrompt:
+		r.Approver = outcome.ApprovalPrompt
 	case outcome.ApprovalStanding:
 		r.Standing = true
 	case outcome.ApprovalSigned:

@@ -84,7 +84,7 @@ type Agent struct {
 	ID, Type, Owner string
 	Key             federation.Key
 	Approver        bool // the key signs only decisions, such as approvals for the owner's agents
-	Attended        bool // runs on a user's machine, where a click is treated as an approval
+	Attended        bool // runs on a user's machine, where a prompt can approve a call
 	Teams           []string
 }
 

@@ -71,8 +71,8 @@ func checkDecision(report *certificate.BundleReport, want *Expected) error {
 			"to trust that region's owner, set AllowUnattested")
 	case recorded.Analysis == nil || recorded.Analysis.Gap == outcome.GapUnreadable:
 		return errors.New("the region did not check the arguments: add the tool to `disclose` in the constitution")
-	case report.Approval != nil && report.Approval.Kind == outcome.ApprovalClick:
-		return errors.New("the call was approved with a click, which anybody with the agent's key can claim")
+	case report.Approval != nil && report.Approval.Kind == outcome.ApprovalPrompt:
+		return errors.New("the call was approved at a prompt, which anybody with the agent's key can claim")
 	case age > want.MaxAge:
 		return fmt.Errorf("the call is %v old, and the maximum age is %v", age.Round(time.Second), want.MaxAge)
 	case age.Abs() > want.MaxAge:

@@ -147,8 +147,8 @@ func makePermissions(t *testing.T) permissions {
 	amount := func(value any) map[string]any {
 		return map[string]any{"input": map[string]any{"amount": value, "order": "A-1"}}
 	}
-	click := amount(900)
-	click["approval"] = "click"
+	prompted := amount(900)
+	prompted["approval"] = "prompt"
 
 	// These have the ID that an instance of an invitation would have.
 	imitate := func(name string) *fsmtest.Sender {
@@ -166,7 +166,7 @@ func makePermissions(t *testing.T) permissions {
 		"held":        four.refundBundle(bot, signedKey, amount(900)),
 		"denied":      four.refundBundle(bot, signedKey, amount(9000)),
 		"recorded":    four.refundBundle(bot, signedKey, map[string]any{"to": "suspended"}),
-		"click":       four.refundBundle(bot, signedKey, click),
+		"prompt":      four.refundBundle(bot, signedKey, prompted),
 		"no key":      four.refundBundle(bot, signedKey, map[string]any{"meta": map[string]any{}}),
 		"inline key":  four.refundBundle(bot, signedKey, map[string]any{"meta": map[string]any{"key": signedKey}}),
 		"short key":   four.refundBundle(bot, "ab", nil),
@@ -225,7 +225,7 @@ func listPermissions() (cases []permission) {
 	add("a held call", "held", "was held", arguments(`{"order":"A-1","amount":900}`))
 	add("a denied call", "denied", "was denied", arguments(`{"order":"A-1","amount":9000}`))
 	add("a recorded call", "recorded", "was recorded", nil)
-	add("a click", "click", "click", arguments(`{"order":"A-1","amount":900}`))
+	add("a prompt approval", "prompt", "prompt", arguments(`{"order":"A-1","amount":900}`))
 	add("a private input", "private", "did not check the arguments", credit)
 	add("an unreadable input", "unreadable", "did not check the arguments", credit)
 	add("an old call", "allowed", "maximum age", func(p *permission) { p.MaxAgeSeconds = 1 })

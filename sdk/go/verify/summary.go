@@ -115,7 +115,7 @@ func describeApproval(proven *certificate.Approval, rule string) string {
 		return ", approved by " + signer + rule
 	case outcome.ApprovalStanding:
 		return ", under a standing approval by " + signer + rule
-	case outcome.ApprovalClick:
+	case outcome.ApprovalPrompt:
 		return ", but left to the agent CLI's prompt, whose answer is not signed" + rule
 	default:
 		return ", with an approval that is NOT IN THIS BUNDLE" + rule

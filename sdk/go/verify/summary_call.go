@@ -26,7 +26,7 @@ func describeGrant(report *certificate.BundleReport) string {
 	}
 
 	switch {
-	case proven.Kind == outcome.ApprovalClick:
+	case proven.Kind == outcome.ApprovalPrompt:
 		return ""
 	case proven.Kind == certificate.NotIncluded:
 		return "not included, so no approver's signature was verified"

@@ -34,7 +34,7 @@ func TestSummary_DistinguishesApprovalKinds(t *testing.T) {
 	for kind, want := range map[string]string{
 		outcome.ApprovalSigned:   `, approved by "fay" (rule refunds)`,
 		outcome.ApprovalStanding: `, under a standing approval by "fay" (rule refunds)`,
-		outcome.ApprovalClick:    ", but left to the agent CLI's prompt, whose answer is not signed (rule refunds)",
+		outcome.ApprovalPrompt:   ", but left to the agent CLI's prompt, whose answer is not signed (rule refunds)",
 		certificate.NotIncluded:  ", with an approval that is NOT IN THIS BUNDLE (rule refunds)",
 	} {
 		if got := describeApproval(&certificate.Approval{Kind: kind, Approver: "fay"}, "refunds"); got != want {

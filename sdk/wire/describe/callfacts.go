@@ -22,7 +22,7 @@ func ResultOf(c *wire.Call) string {
 
 // Approval says in a few words who approved a call, or what became of its request. It returns "" if there is neither.
 func Approval(c *wire.Call) string {
-	if c.Approver == outcome.ApprovalClick { // another hook may have answered it, so nobody is named
+	if c.Approver == outcome.ApprovalPrompt { // another hook may have answered it, so nobody is named
 		return "CLI prompt"
 	}
 	if c.RequestState == "" {
@@ -212,7 +212,7 @@ func approvalDetails(c *wire.Call) string {
 		return "left to the agent CLI's prompt, and the CLI has not reported that the call ran"
 	case c.Verdict == outcome.Held:
 		return "required, but the agent has not requested it"
-	case c.Approver == outcome.ApprovalClick:
+	case c.Approver == outcome.ApprovalPrompt:
 		return "not signed: left to the agent CLI's prompt, which the user or another hook can answer"
 	case c.Standing:
 		return fmt.Sprintf("standing, for this rule and project: signed by %s with key %s",

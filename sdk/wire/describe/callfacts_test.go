@@ -96,7 +96,7 @@ func TestCallFacts_ClaimNoMoreThanIsKnown(t *testing.T) {
 			Verdict: outcome.Held, RequestState: outcome.RequestApproved, Approver: "key", ApprovedBy: "ada",
 		},
 		"required, but the agent has not requested it": {Verdict: outcome.Held, Entry: new(int64(7))},
-		"not signed":                             {Verdict: outcome.Allowed, Approver: outcome.ApprovalClick, Result: wire.ResultDone},
+		"not signed":                             {Verdict: outcome.Allowed, Approver: outcome.ApprovalPrompt, Result: wire.ResultDone},
 		"failed after 1.5s":                      {Verdict: outcome.Allowed, Result: "failed", TookMillis: 1500},
 		"refused by the user, so it did not run": {Verdict: outcome.Allowed, Result: "refused"},
 		"allowed, CHANGED":                       {Verdict: outcome.Allowed, Changed: true},

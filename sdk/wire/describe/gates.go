@@ -280,7 +280,7 @@ func ruleText(ruling *outcome.RuleDecision) string {
 func approvalText(ruling *outcome.RuleDecision) string {
 	text := "approved by " + cmp.Or(ruling.ApprovedBy, ruling.Approver)
 	switch ruling.Approval {
-	case outcome.ApprovalClick:
+	case outcome.ApprovalPrompt:
 		text = "left to the agent CLI's prompt, as reported by an attended agent"
 	case outcome.ApprovalStanding:
 		text += " in advance"

@@ -57,8 +57,8 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f.StringVar(&opts.verdict, "verdict", "", "show only calls with this verdict: "+verdicts)
 	option.Restrict(cmd, "verdict", &opts.verdict, "must be one of "+verdicts,
 		option.OneOf(append(outcome.Verdicts(), "")...))
-	f.StringVar(&opts.by, "by", "", "show only calls decided by this approver; use \"click\" for decisions made in "+
-		"the agent CLI")
+	f.StringVar(&opts.by, "by", "", "show only calls decided by this approver; use \"prompt\" for calls that the "+
+		"agent CLI's prompt let run")
 	f.StringVar(&opts.tool, "tool", "", "show only calls to this tool, in any case; mcp__* matches a prefix")
 	f.StringVar(&opts.rule, "rule", "", "show only calls that this rule decided, or would have decided in audit mode")
 	f.StringVar(&opts.session, "session", "", "show only calls in this conversation or ledger session")

@@ -35,7 +35,7 @@ class Call:
 class Approval:
     """The approval with which a proof was accepted. The fields after `kind` are set only if its signature was verified."""
 
-    kind: str  # signed, standing, click or "not included"
+    kind: str  # signed, standing, prompt or "not included"
     approver: str | None = None  # agent_id
     person: str | None = None  # the approver's owner; an operator has none
     key: str | None = None
@@ -209,8 +209,8 @@ def proven_approval(entry: Object, attachments: list[Object], grant: Object | No
     ruling = entry["outcome"].get("ruling")
     if not _accepted(entry) or not ruling or not ruling["approval"]:
         return None
-    if ruling["approval"] == "click":
-        return Approval("click")
+    if ruling["approval"] == "prompt":
+        return Approval("prompt")
     if not grant:
         return Approval(NOT_INCLUDED)
 

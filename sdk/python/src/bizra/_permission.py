@@ -17,8 +17,8 @@ def check_decision(entry: Object, call: Call, approval: Approval | None, max_age
 
     is_checked = "input_analysis" in entry and entry["input_analysis"].get("gap") != "unreadable"
     need(is_checked, "the region did not check the arguments: add the tool to `disclose` in the constitution")
-    is_click = approval and approval.kind == "click"
-    need(not is_click, "the call was approved with a click, which anybody with the agent's key can claim")
+    is_prompt = approval and approval.kind == "prompt"
+    need(not is_prompt, "the call was approved at a prompt, which anybody with the agent's key can claim")
 
     age = time.time() - (entry["time"] - entry.get("ahead", 0)) / 1000
     need(age >= -max_age, f"the call is dated {-age:.0f} s in the future, and the maximum age is {max_age} s: check the clock")

@@ -27,7 +27,7 @@ export interface Call {
 
 /** The approval with which a proof was accepted. The fields after kind are set only if its signature was verified. */
 export interface Approval {
-  kind: "signed" | "standing" | "click" | "not included";
+  kind: "signed" | "standing" | "prompt" | "not included";
   approver?: string;
   /** The approver's owner. An operator has none. */
   person?: string;
@@ -180,7 +180,7 @@ export function provenCall(entry: Entry, attachments: Text[], end: Entry | undef
 export function provenApproval(entry: Entry, attachments: Text[], grant: Entry | undefined, request: string | undefined): Approval | undefined {
   const ruling = entry.proof?.outcome.ruling;
   if (!accepted(entry) || !ruling?.approval) return undefined;
-  if (ruling.approval === "click") return { kind: "click" };
+  if (ruling.approval === "prompt") return { kind: "prompt" };
   if (!grant) return { kind: "not included" };
 
   // The approver of a bound call read its input, whatever the text says. Without the input, the text was not

@@ -26,7 +26,7 @@ export function checkPermission(proved: Proved, expected: Expected): string {
 
   const isChecked = entry.input_analysis && entry.input_analysis.gap !== "unreadable";
   need(isChecked, "the region did not check the arguments: add the tool to `disclose` in the constitution");
-  need(proved.approval?.kind !== "click", "the call was approved with a click, which anybody with the agent's key can claim");
+  need(proved.approval?.kind !== "prompt", "the call was approved at a prompt, which anybody with the agent's key can claim");
 
   const age = Date.now() - (entry.time - (entry.ahead ?? 0));
   need(age >= -expected.maxAge, `the call is dated ${-age} ms in the future, and the maximum age is ${expected.maxAge} ms: check the clock`);

@@ -132,7 +132,7 @@ func addDecision(call *wire.Call, line *store.LogLine, at time.Time) {
 		call.RequestState = outcome.RequestPending
 		call.Expires = store.FormatTime(at.Add(waitMax))
 	}
-	if line.Approval != outcome.ApprovalClick && !line.Standing {
+	if line.Approval != outcome.ApprovalPrompt && !line.Standing {
 		call.Request = cmp.Or(call.Request, line.Approval)
 	}
 }
@@ -214,13 +214,13 @@ func addReport(call *wire.Call, line *store.LogLine) {
 	if line.Approval != "" && call.Approver == "" {
 		call.Standing = line.Standing
 		call.Approver = cmp.Or(line.Approver, outcome.ApprovalSigned)
-		if line.Approval == outcome.ApprovalClick {
-			call.Approver = outcome.ApprovalClick
+		if line.Approval == outcome.ApprovalPrompt {
+			call.Approver = outcome.ApprovalPrompt
 		}
 	}
 
 	// The call has run, so the agent CLI's prompt has let it through.
-	if call.Entry == nil && call.Verdict == outcome.Held && line.Approval == outcome.ApprovalClick {
+	if call.Entry == nil && call.Verdict == outcome.Held && line.Approval == outcome.ApprovalPrompt {
 		call.Verdict = outcome.Allowed
 	}
 

@@ -159,8 +159,8 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 
 	ruling := cmp.Or(entry.Outcome.Ruling, &outcome.RuleDecision{})
 	approver := ruling.Approver
-	if approver == "" && proof.Click {
-		approver = outcome.ApprovalClick
+	if approver == "" && proof.Prompt {
+		approver = outcome.ApprovalPrompt
 	}
 	d.Log = compareApprover(d.Call, approver, ruling.ApprovedBy)
 }
@@ -170,7 +170,7 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 func compareApprover(shown *wire.Call, approver, person string) string {
 	approverDiffers := shown.Approver != "" && shown.Approver != approver
 	personDiffers := shown.ApprovedBy != "" && shown.ApprovedBy != person
-	showsKey := shown.Approver != "" && shown.Approver != outcome.ApprovalClick
+	showsKey := shown.Approver != "" && shown.Approver != outcome.ApprovalPrompt
 
 	switch {
 	// A person is known only by their key.

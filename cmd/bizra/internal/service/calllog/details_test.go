@@ -83,7 +83,7 @@ func TestCompareApprover_AcceptsCallThatShowsNone(t *testing.T) {
 }
 
 func TestCompareApprover_RejectsPersonWithoutKey(t *testing.T) {
-	for _, approver := range []string{"", outcome.ApprovalClick} {
+	for _, approver := range []string{"", outcome.ApprovalPrompt} {
 		shown := &wire.Call{Approver: approver, ApprovedBy: "ada"}
 		check.Equal(t, compareApprover(shown, approver, ""), logChanged+"approver")
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The region takes a click in an agent CLI as an approval only if an operator has registered the agent as attended.
+// The region accepts an approval at an agent CLI's prompt only if an operator has registered the agent as attended.
 // In a team, the workstation's invitation does that.
 
 // fileSetupKey is the operator key of a region without an approver. It is deleted once the agents are registered.
