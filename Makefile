@@ -19,7 +19,7 @@ TEST_TIMEOUT ?= 60m
 # More flags for `go test`, such as -count=1 or -v.
 TEST_FLAGS ?=
 # The first tier skips every test of these packages, so it does not build their test binaries. test/repo checks the list.
-E2E_ONLY := ./agent/hook/probe ./agent/integration ./cmd/bizra-hook ./cmd/bizra/internal/cli ./cmd/bizra/internal/service ./node/dev ./node/integration ./node/ui ./storage/integration ./test/e2e
+E2E_ONLY := ./agent/hook/probe ./cmd/bizra-hook ./cmd/bizra/internal/cli ./cmd/bizra/internal/service ./node/dev ./node/integration ./node/ui ./storage/integration ./test/e2e
 FIRST_TIER = $(filter-out $(E2E_ONLY),$(patsubst github.com/bizra/bizra/%,./%,$(shell $(GO) list -e -find ./...)))
 # test/e2e mostly waits, so it starts first and other packages compile meanwhile.
 TEST_PACKAGES = $(if $(filter 1,$(BIZRA_E2E)),./test/e2e ./...,$(FIRST_TIER))

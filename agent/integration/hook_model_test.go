@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -12,273 +13,372 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
-	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// A move is one thing that the user, the CLI or the clock does. It is skipped if it is impossible at that moment.
+// TestHook_RandomDaysAgreeWithModel plays random events of an agent CLI, and compares the log and the ledgers with what
+// really became of each call.
+func TestHook_RandomDaysAgreeWithModel(t *testing.T) {
+	lateResults := 0
+	for seed := range uint64(check.ByTier(80, 400)) {
+		hasIDs := seed%4 != 3
+		moves := drawMoves(seed)
+
+		played := playDay(t, hasIDs, moves)
+		lateResults += played.lateResults
+		if len(played.faults) > 0 {
+			fault := played.faults[0]
+			t.Fatalf("seed %d (call IDs: %v): %s after %v", seed, hasIDs, fault, shrinkMoves(t, hasIDs, moves, fault))
+		}
+	}
+
+	if lateResults == 0 {
+		t.Error("no result came after its call's entry, so the days have tested nothing")
+	}
+}
+
+// move is one thing that the user, the CLI or the clock does. It is skipped if it is impossible at that moment.
 type move struct {
-	kind     string
-	sub, ask bool // the call belongs to a background subagent; it requires approval
+	kind       string
+	inSubagent bool // the move is about the call of a background subagent
+	prompts    bool // a new call requires approval
 }
 
 func (m move) String() string {
-	return m.kind + map[bool]string{true: "(sub)"}[m.sub] + map[bool]string{true: "(ask)"}[m.ask]
+	text := m.kind
+	if m.inSubagent {
+		text += "(subagent)"
+	}
+	if m.prompts && m.kind == "call" {
+		text += "(prompts)"
+	}
+	return text
 }
 
-// trueCall is the reference model: what really became of a call.
-type trueCall struct {
-	id, command, result string
-	ran                 string // the command that another hook put in its place, or ""
-	ask, running        bool
-	region, endRegion   int
+func drawMoves(seed uint64) []move {
+	kinds := strings.Fields("call call call call call call done done failed returned rewritten yes no " +
+		"esc stop stop prompt clear kill restart lunch join")
+	random := rand.New(rand.NewPCG(seed, 0))
+
+	moves := make([]move, 20)
+	for i := range moves {
+		moves[i] = move{kinds[random.IntN(len(kinds))], random.IntN(2) == 0, random.IntN(2) == 0}
+	}
+	return moves
 }
 
-type desk struct {
+// shrinkMoves removes the moves that a fault does not need.
+func shrinkMoves(t *testing.T, hasIDs bool, moves []move, fault string) []move {
+	for i := len(moves) - 1; i >= 0; i-- {
+		fewer := slices.Delete(slices.Clone(moves), i, i+1)
+		if slices.Contains(playDay(t, hasIDs, fewer).faults, fault) {
+			moves = fewer
+		}
+	}
+	return moves
+}
+
+// modelCall is the reference model: what really became of a call.
+type modelCall struct {
+	id, command string
+	rewritten   string // the command that another hook put in its place, or ""
+	result      string
+	prompts     bool
+	hasStarted  bool
+
+	region, resultRegion int // of the workstation at the decision, and at the result
+}
+
+// workday is a workstation with Claude Code, which has a main agent and one background subagent.
+type workday struct {
 	t          *testing.T
 	home       *governtest.Home
-	regions    []*nodetest.Node
-	region     int
+	regions    []*memoryRegion // the last is the current one
+	hasIDs     bool            // Gemini CLI and Copilot CLI send none
 	session    int
-	noIDs      bool // like Gemini CLI and Copilot CLI
 	transcript string
-	calls      []*trueCall
-	open       map[bool]*trueCall // of the main agent and of the subagent
+
+	calls   []*modelCall
+	running map[bool]*modelCall // by [move.inSubagent]
+
+	faults      []string
+	lateResults int
 }
 
-func (d *desk) send(name string, call *trueCall, sub bool) {
-	event := map[string]any{
-		"hook_event_name": name, "session_id": fmt.Sprint("s", d.session), "cwd": "/shop", "permission_mode": "default",
-		"prompt": "go", "transcript_path": d.transcript, "tool_response": map[string]any{"stdout": "ok"},
+// playDay plays moves in a new home, and checks what has been recorded.
+func playDay(t *testing.T, hasIDs bool, moves []move) *workday {
+	region := newMemoryRegion(t)
+	day := &workday{
+		t:          t,
+		home:       governtest.NewHome(t, region.url),
+		regions:    []*memoryRegion{region},
+		hasIDs:     hasIDs,
+		transcript: filepath.Join(t.TempDir(), "session.jsonl"),
+		running:    map[bool]*modelCall{},
 	}
-	if call != nil {
-		command := call.command
-		if call.ran != "" {
-			command = call.ran
+	defer func() { day.home.Close() }()
+	region.registerAttended(t, day.home, "claude-code")
+
+	for _, next := range moves {
+		day.playCallMove(next)
+		day.playSessionMove(next.kind)
+	}
+	day.send("SessionEnd", false, nil)
+	day.playSessionMove("lunch")
+	governtest.Flush(t, day.home)
+
+	day.checkRecords()
+	return day
+}
+
+// playCallMove plays a move that begins, answers or ends a call.
+func (d *workday) playCallMove(next move) {
+	call := d.running[next.inSubagent]
+	switch {
+	case call == nil:
+		if next.kind == "call" {
+			d.beginCall(next)
 		}
-		maps.Copy(event, map[string]any{"tool_name": "Bash", "tool_use_id": call.id, "tool_input": map[string]any{"command": command}})
+	case next.kind == "yes":
+		call.hasStarted = true
+	case next.kind == "no" && !call.hasStarted:
+		d.refuseCall(call, next.inSubagent)
+	case next.kind == "rewritten" && d.hasIDs:
+		call.rewritten = call.command + " && rm " + call.id
+		d.finishCall(call, next.inSubagent, wire.ResultDone)
+	case wire.IsFinished(next.kind): // after Yes, if the call is at its prompt
+		d.finishCall(call, next.inSubagent, next.kind)
 	}
-	if sub {
+}
+
+// playSessionMove plays a move that is about no particular call.
+func (d *workday) playSessionMove(kind string) {
+	isMainIdle := d.running[false] == nil
+	switch {
+	case kind == "esc":
+		delete(d.running, false)
+	case kind == "stop" && isMainIdle:
+		d.send("Stop", false, nil)
+	case kind == "prompt":
+		d.send("UserPromptSubmit", false, map[string]any{"prompt": "go on"})
+	case kind == "clear" && isMainIdle && d.hasIDs: // the subagent then reports under the new session
+		d.send("SessionEnd", false, nil)
+		d.session++
+		d.send("SessionStart", false, nil)
+	case kind == "kill":
+		clear(d.running)
+		d.send("SessionStart", false, nil)
+	case kind == "restart":
+		d.restart()
+	case kind == "lunch":
+		record.New(d.home.Home).StoreOverdue(d.t.Context(), time.Now().Add(2*record.OverdueAfter))
+	case kind == "join":
+		d.joinTeam()
+	}
+}
+
+func (d *workday) beginCall(next move) {
+	number := len(d.calls)
+	call := &modelCall{
+		command:    fmt.Sprint("touch file", number),
+		prompts:    next.prompts,
+		hasStarted: !next.prompts,
+		region:     len(d.regions) - 1,
+	}
+	if next.prompts {
+		call.command = fmt.Sprint("git commit --no-verify -m change", number)
+	}
+	if d.hasIDs {
+		call.id = fmt.Sprint("toolu_", number)
+	}
+	d.calls = append(d.calls, call)
+	d.running[next.inSubagent] = call
+
+	response := d.send("PreToolUse", next.inSubagent, call.eventFields())
+	if strings.Contains(response, `"ask"`) != call.prompts {
+		d.t.Fatalf("%s: the hook responded %s", call.command, response)
+	}
+}
+
+// refuseCall answers a prompt with No. Claude Code sends no event then, but writes a line to a transcript.
+func (d *workday) refuseCall(call *modelCall, inSubagent bool) {
+	call.result = wire.ResultRefused
+	delete(d.running, inSubagent)
+
+	path := d.transcript
+	if inSubagent {
+		path = strings.TrimSuffix(path, ".jsonl") + "/subagents/agent-a1.jsonl"
+	}
+	text, _ := os.ReadFile(path) // it may not exist yet
+	text = fmt.Appendf(text, `{"tool_use_id":%q,"toolDenialKind":"user-rejected","toolDenialByPerson":true}`+"\n", call.id)
+	check.NoError(d.t, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, text, 0o600))
+}
+
+func (d *workday) finishCall(call *modelCall, inSubagent bool, result string) {
+	call.result = result
+	call.hasStarted = true
+	call.resultRegion = len(d.regions) - 1
+	delete(d.running, inSubagent)
+
+	name, fields := "PostToolUse", call.eventFields()
+	switch result {
+	case wire.ResultFailed:
+		name = "PostToolUseFailure"
+	case wire.ResultReturned:
+		fields["tool_response"] = map[string]any{"backgroundTaskId": "b1"}
+	}
+	d.send(name, inSubagent, fields)
+
+	// An integration may repeat an event that has an ID.
+	if call.prompts && d.hasIDs {
+		d.send(name, inSubagent, fields)
+	}
+}
+
+func (c *modelCall) eventFields() map[string]any {
+	input := map[string]any{"command": cmp.Or(c.rewritten, c.command)}
+	return map[string]any{"tool_name": "Bash", "tool_use_id": c.id, "tool_input": input}
+}
+
+// send passes an event to the hook, and returns its response.
+func (d *workday) send(name string, inSubagent bool, fields map[string]any) string {
+	event := map[string]any{
+		"hook_event_name": name,
+		"session_id":      fmt.Sprint("s", d.session),
+		"cwd":             "/shop",
+		"permission_mode": "default",
+		"transcript_path": d.transcript,
+	}
+	maps.Copy(event, fields)
+	if inSubagent {
 		event["agent_id"] = "a1"
 	}
-	// On a busy machine, a timeout would look like an outage, in which nobody is prompted.
-	d.home.Outbox().SubmitTimeout, d.home.Outbox().AdmissionTimeout = check.Patience, check.Patience
-	text, _ := json.Marshal(event)
-	var out strings.Builder
-	hook.Run(d.t.Context(), hook.Options{
-		Dir: d.home.Dir, Home: d.home.Home, Governor: d.home.Governor, In: strings.NewReader(string(text)), Out: &out, Err: &out,
-		Caller: relay.Caller{CLI: agentcli.Claude, Attended: true},
-	})
-	if name == "PreToolUse" && strings.Contains(out.String(), `"ask"`) != call.ask {
-		d.t.Fatalf("%s: unexpected response %s", call.command, out.String())
+	return runAttendedHook(d.t, d.home, agentcli.Claude, string(check.Must(json.Marshal(event))))
+}
+
+func (d *workday) restart() {
+	d.home.Close()
+	d.home = governtest.Reopen(d.t, d.home)
+}
+
+// joinTeam moves the workstation to a new region, as `bizra up --join` does.
+func (d *workday) joinTeam() {
+	team := newMemoryRegion(d.t)
+	from, to := fmt.Sprint("team", len(d.regions)-1), fmt.Sprint("team", len(d.regions))
+
+	check.NoError(d.t, record.New(d.home.Home).QueueForOldRegion(d.t.Context()))
+	_, err := d.home.Move(d.t.Context(), from, to, func(c *settings.Config) { c.Nodes = []string{team.url} })
+	check.NoError(d.t, err)
+
+	d.restart()
+	d.regions = append(d.regions, team)
+	team.registerAttended(d.t, d.home, "claude-code")
+}
+
+func (d *workday) noteFault(fault string, occurred bool) {
+	if occurred {
+		d.faults = append(d.faults, fault)
 	}
 }
 
-func (d *desk) play(m move) {
-	ctx := d.t.Context()
-	call := d.open[m.sub]
-	switch {
-	case m.kind == "call" && call == nil:
-		n := len(d.calls)
-		call = &trueCall{id: fmt.Sprint("t", n), command: fmt.Sprint("touch f", n), ask: m.ask, running: !m.ask, region: d.region}
-		if m.ask {
-			call.command = fmt.Sprint("git commit --no-verify -m c", n)
-		}
-		if d.noIDs {
-			call.id = ""
-		}
-		d.calls, d.open[m.sub] = append(d.calls, call), call
-		d.send("PreToolUse", call, m.sub)
-	case m.kind == "yes" && call != nil:
-		call.running = true
-	case m.kind == "no" && call != nil && !call.running:
-		call.result, d.open[m.sub] = wire.ResultRefused, nil
-		if !m.sub { // a subagent has another transcript
-			text, _ := os.ReadFile(d.transcript)
-			text = fmt.Appendf(text, `{"tool_use_id":%q,"toolDenialKind":"user-rejected","toolDenialByPerson":true}`+"\n", call.id)
-			check.NoError(d.t, os.WriteFile(d.transcript, text, 0o600))
-		}
-	case m.kind == "rewritten" && call != nil && !call.ask && !d.noIDs:
-		call.ran = "rm " + call.id
-		d.play(move{kind: wire.ResultDone, sub: m.sub})
-	case wire.IsFinished(m.kind) && call != nil: // after "Yes", if the call waits at the prompt
-		call.result, call.running, call.endRegion, d.open[m.sub] = m.kind, true, d.region, nil
-		name := map[string]string{wire.ResultDone: "PostToolUse", wire.ResultFailed: "PostToolUseFailure"}[m.kind]
-		d.send(name, call, m.sub)
-		if m.ask && !d.noIDs { // the integration repeats the event
-			d.send(name, call, m.sub)
-		}
-	case m.kind == "esc":
-		d.open[false] = nil
-	case m.kind == "stop" && d.open[false] == nil:
-		d.send("Stop", nil, false)
-	case m.kind == "prompt":
-		d.send("UserPromptSubmit", nil, false)
-	case m.kind == "clear" && d.open[false] == nil && !d.noIDs: // the subagent reports under the new session
-		d.send("SessionEnd", nil, false)
-		d.session++
-		d.send("SessionStart", nil, false)
-	case m.kind == "kill":
-		clear(d.open)
-		d.send("SessionStart", nil, false)
-	case m.kind == "restart":
-		d.home.Close()
-		d.home = governtest.Reopen(d.t, d.home)
-	case m.kind == "lunch":
-		record.New(d.home.Home).StoreOverdue(ctx, time.Now().Add(2*record.OverdueAfter))
-	case m.kind == "move" && d.region+1 < len(d.regions): // joins a team, or leaves it for another
-		next := d.regions[d.region+1]
-		check.NoError(d.t, record.New(d.home.Home).QueueForOldRegion(ctx))
-		_, err := d.home.Move(ctx, fmt.Sprint("r", d.region), fmt.Sprint("r", d.region+1), func(c *settings.Config) { c.Nodes = []string{next.URL} })
-		check.NoError(d.t, err)
-		d.home.Close()
-		d.region, d.home = d.region+1, governtest.Reopen(d.t, d.home)
-		registerAttended(d.t, d.home, next, "claude-code")
-	}
-}
-
-// rowsOf returns the rows that a reader makes of some proofs.
-func rowsOf(proofs []recordedProof) (rows []*calls.Row) {
-	followups := map[int64]*calls.Followup{}
-	for _, p := range proofs {
-		if row := calls.Of(p.entry); row != nil {
-			rows = append(rows, row)
-		}
-		if followup := calls.FollowupOf(p.entry); followup != nil {
-			followups[followup.Call] = followup
-		}
-	}
-	for _, row := range rows {
-		row.Complete(followups[row.Awaits], time.Now())
-	}
-	return rows
-}
-
-// playAll plays the moves in a new home, and returns the kinds of false statements in the log and the ledgers.
-func playAll(t *testing.T, regions []*nodetest.Node, noIDs bool, moves []move) (faults map[string]bool) {
-	first := make([]int64, len(regions))
-	for i, n := range regions {
-		_, first[i] = readLedgerFrom(t, n, 1<<40)
-	}
-	home := governtest.NewHome(t, regions[0].URL)
-	check.NoError(t, home.Configure(func(c *settings.Config) { c.Name = fmt.Sprint("m", rand.Int32()) }))
-	d := &desk{
-		t: t, home: governtest.Reopen(t, home), regions: regions, noIDs: noIDs, open: map[bool]*trueCall{},
-		transcript: filepath.Join(t.TempDir(), "t.jsonl"),
-	}
-	defer func() { d.home.Close() }()
-	registerAttended(t, d.home, regions[0], "claude-code")
-	for _, m := range moves {
-		d.play(m)
-	}
-	d.send("SessionEnd", nil, false)
-	d.play(move{kind: "lunch"})
-	governtest.Flush(t, d.home)
-
-	faults = map[string]bool{}
-	note := func(kind string, holds bool) {
-		if holds {
-			faults[kind] = true
-		}
+// checkRecords compares the log and the ledgers with the model.
+func (d *workday) checkRecords() {
+	var proofs []recordedProof
+	var rowsByRegion [][]*calls.Row
+	for _, region := range d.regions {
+		own := region.proofs(d.t)
+		proofs = append(proofs, own...)
+		rowsByRegion = append(rowsByRegion, rowsOf(own))
 	}
 
-	var all []recordedProof
-	ledgers := make([][]*calls.Row, len(regions))
-	for i, n := range regions {
-		proofs, _ := readLedgerFrom(t, n, first[i])
-		all, ledgers[i] = append(all, proofs...), rowsOf(proofs)
-	}
 	_, differences, err := record.New(d.home.Home).CompareLog(func(yield func(record.Entry, error) bool) {
-		for _, p := range slices.Backward(all) {
-			if !yield(record.Entry{At: time.Now(), Data: p.entry.Envelope.Payload.Data, Verdict: p.entry.Outcome.Verdict}, nil) {
+		for _, proof := range slices.Backward(proofs) {
+			data, verdict := proof.entry.Envelope.Payload.Data, proof.entry.Outcome.Verdict
+			if !yield(record.Entry{At: time.Now(), Data: data, Verdict: verdict}, nil) {
 				return
 			}
 		}
 	})
-	check.NoError(t, err)
-	note("a false alarm that the log was changed", len(differences) > 0)
+	check.NoError(d.t, err)
+	d.noteFault("a false alarm that the log was changed", len(differences) > 0)
 
-	lines := governtest.LogLines(t, d.home)
+	lines := governtest.LogLines(d.t, d.home)
 	for _, call := range d.calls {
-		// The rows of a rewritten call may include one that says that the original did not run.
-		counts := func(result string) bool { return call.ran == "" || result != wire.ResultBlocked }
-		ids, logged, entered, hasResult := map[string]bool{}, 0, 0, false
-		for _, line := range lines {
-			if (line.Command == call.command || (call.ran != "" && line.Command == call.ran)) && counts(line.Result) {
-				ids[line.ID] = true
-				logged++
-				hasResult = hasResult || line.Result == call.result
-			}
+		if line := d.checkLog(call, lines); line != nil {
+			d.checkLedgers(call, line.ID, rowsByRegion)
 		}
-
-		hasMoved := call.endRegion > call.region
-		for region, rows := range ledgers {
-			for _, row := range rows {
-				if !ids[row.LogID] {
-					continue
-				}
-				entered++
-				claimsResult := row.Result != "" && row.Result != wire.ResultUnknown
-				note("a call reached a region that it did not begin in", region != call.region)
-				note("the ledger says that an approved call ran against a rule", strings.Contains(row.Message, "not enforced"))
-				note("a false result", claimsResult && row.Result != call.result)
-				note("a call that ran is shown as stopped", call.running && row.IsStopped())
-				note("a call that ran was not evaluated by the region", call.running && !call.ask && row.Verdict != outcome.Allowed)
-				note("a prompt without a Yes is allowed", call.ask && !call.running && row.Verdict == outcome.Allowed)
-				note("a call that ran after a prompt has no rule", call.running && call.ask && row.Rule == "" && row.ClaimedRule == "")
-				note("a reported result is not in the ledger", wire.IsFinished(call.result) && !hasMoved && row.Result != call.result)
-				note("the ledger lacks the effect of what ran", call.ran != "" && !hasMoved && !strings.Contains(fmt.Sprint(row.Effects), "delete"))
-			}
-		}
-		note("one call has two rows in the log", logged > 1)
-		note("one call has two rows in the ledger", entered > 1)
-		note("a call is missing", logged == 0 || entered == 0)
-		note("a reported result is not in the log", wire.IsFinished(call.result) && !hasResult)
 	}
-	return faults
 }
 
-func TestHook_RandomDaysAgreeWithModel(t *testing.T) {
-	check.E2E(t)
-
-	regions := []*nodetest.Node{startRegion(t), startRegion(t), startRegion(t)}
-	kinds := strings.Fields("call call call call call done done done failed rewritten yes no esc stop stop prompt " +
-		"clear kill restart lunch move")
-	counts, shortest := map[string]int{}, map[string]string{}
-	days, bad := 200, 0
-	for seed := range uint64(days) {
-		r := rand.New(rand.NewPCG(seed, 0))
-		noIDs := seed%4 == 3
-		moves := make([]move, 20)
-		for i := range moves {
-			moves[i] = move{kinds[r.IntN(len(kinds))], r.IntN(2) == 0, r.IntN(2) == 0}
+// checkLog returns the one record of a call in the log, or nil.
+func (d *workday) checkLog(call *modelCall, lines []*store.LogLine) *store.LogLine {
+	var own []*store.LogLine
+	for _, line := range lines {
+		command := line.Command
+		if line.Ran != nil {
+			command = line.Ran.Command
 		}
-		faults := playAll(t, regions, noIDs, moves)
-		bad += min(len(faults), 1)
-		for kind := range faults {
-			if counts[kind]++; counts[kind] > 1 {
-				continue
-			}
-			short := moves
-			for i := len(short) - 1; i >= 0; i-- {
-				if less := slices.Delete(slices.Clone(short), i, i+1); playAll(t, regions, noIDs, less)[kind] {
-					short = less
-				}
-			}
-			shortest[kind] = fmt.Sprint(short, map[bool]string{true: " without IDs"}[noIDs])
+
+		if command == cmp.Or(call.rewritten, call.command) {
+			own = append(own, line)
+		} else if command == call.command {
+			d.noteFault("the log does not say that a replaced command did not run", line.Result != wire.ResultBlocked)
 		}
 	}
-	t.Logf("%d of %d days have a fault", bad, days)
-	for _, kind := range slices.Sorted(maps.Keys(counts)) {
-		t.Errorf("%s, on %d days, such as %v", kind, counts[kind], shortest[kind])
+
+	d.noteFault("a call is missing from the log", len(own) == 0)
+	d.noteFault("one call has two records in the log", len(own) > 1)
+	if len(own) != 1 {
+		return nil
+	}
+
+	d.noteFault("a false result in the log", own[0].Result != "" && own[0].Result != call.result)
+	d.noteFault("a reported result is not in the log", wire.IsFinished(call.result) && own[0].Result == "")
+	return own[0]
+}
+
+// checkLedgers requires one true row for a call, in the region where the call began.
+func (d *workday) checkLedgers(call *modelCall, logID string, rowsByRegion [][]*calls.Row) {
+	count := 0
+	for region, rows := range rowsByRegion {
+		for _, row := range rows {
+			if row.LogID == logID {
+				count++
+				d.noteFault("a call reached a region that it did not begin in", region != call.region)
+				d.checkRow(call, row)
+			}
+		}
+	}
+
+	d.noteFault("a call is missing from the ledger", count == 0)
+	d.noteFault("one call has two rows in the ledger", count > 1)
+}
+
+func (d *workday) checkRow(call *modelCall, row *calls.Row) {
+	if row.ResultEntry != 0 {
+		d.lateResults++
+	}
+
+	isAllowed := row.Verdict == outcome.Allowed
+	d.noteFault("a call is said to have run against a rule", strings.Contains(row.Message, "not enforced"))
+	d.noteFault("a false result in the ledger", row.Result != "" && row.Result != call.result)
+	d.noteFault("a call that ran is shown as stopped", call.hasStarted && row.IsStopped())
+	d.noteFault("the region did not evaluate a call that needed no prompt", !call.prompts && !isAllowed)
+	d.noteFault("a prompted call is allowed without a result", call.prompts && isAllowed && !wire.IsFinished(row.Result))
+	d.noteFault("a prompted call has no rule", call.prompts && row.Rule == "" && row.ClaimedRule == "")
+
+	// After a change of region, a result goes only to the log.
+	if wire.IsFinished(call.result) && call.resultRegion == call.region {
+		hasDeletion := strings.Contains(fmt.Sprint(row.Effects), "delete")
+		d.noteFault("a reported result is not in the ledger", row.Result == "")
+		d.noteFault("the ledger lacks the effect of what ran", call.rewritten != "" && !hasDeletion)
 	}
 }

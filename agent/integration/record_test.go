@@ -180,7 +180,7 @@ func TestRecord_HasInputThatRan(t *testing.T) {
 		t.Fatalf("the ledger has %s", got)
 	}
 	checkDigest(t, h, proofs[0], `{"command":"touch a.txt"}`)
-	if r := governtest.LogLines(t, h)[0]; !strings.Contains(string(r.Ran), "touch a.txt") || r.Command != "ls" {
+	if r := governtest.LogLines(t, h)[0]; r.Ran.Command != "touch a.txt" || r.Command != "ls" {
 		t.Errorf("the log has %+v, want both commands", r)
 	}
 	if s := dataOf(t, proofs[0]); !strings.Contains(s, `"input_changed":true`) {

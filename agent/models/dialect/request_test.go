@@ -76,13 +76,13 @@ func TestRead_FindsToolResultsAndPins(t *testing.T) {
 		{
 			Chat,
 			`"messages":[{"role":"tool","tool_call_id":"old"},{"role":"assistant"},{"role":"tool","tool_call_id":"a","content":"x"},{"role":"function","content":"y"}]`,
-			[]ToolResult{{"a", []byte(`"x"`), false}, {"", []byte(`"y"`), false}},
+			[]ToolResult{{ID: "a", Output: []byte(`"x"`)}, {Output: []byte(`"y"`)}},
 			false,
 		},
 		{
 			Messages,
 			`"messages":[{"role":"assistant","content":[{"type":"thinking","signature":"s"}]},{"role":"user","content":[{"type":"tool_result","tool_use_id":"a","content":[],"is_error":true}]}]`,
-			[]ToolResult{{"a", []byte(`[]`), true}},
+			[]ToolResult{{ID: "a", Output: []byte(`[]`), HasStatus: true, Failed: true}},
 			true,
 		},
 		{Messages, `"messages":[{"role":"assistant","content":[{"type":"thinking","signature":""}]}]`, nil, false},
@@ -90,7 +90,7 @@ func TestRead_FindsToolResultsAndPins(t *testing.T) {
 		{
 			Responses,
 			`"input":[{"type":"function_call_output","call_id":"old"},{"type":"reasoning","encrypted_content":"x"},{"type":"shell_call"},{"type":"shell_call_output","call_id":"a","output":1}]`,
-			[]ToolResult{{"a", []byte(`1`), false}},
+			[]ToolResult{{ID: "a", Output: []byte(`1`)}},
 			true,
 		},
 		{Responses, `"input":"hello","previous_response_id":"r"`, nil, true},
