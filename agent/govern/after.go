@@ -19,9 +19,11 @@ type Result struct {
 	Uncertain bool
 	NotRun    bool   // the application stopped the call; set Failed too
 	Output    []byte // what the tool returned, or its error; usually JSON
-	// Warn receives a text for the agent and its user if the agent seems to be in a loop or has run the call
-	// unchecked, and another if the result contains a reported injection pattern. It may be nil.
+	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and another if the result
+	// contains a reported injection pattern. It may be nil.
 	Warn func(text string)
+
+	UncheckedWarning string // is passed to Warn if [Governor.Before] has never seen the call
 
 	Unread bool // the agent has read more than Output, which the integration could not pass on
 }
@@ -73,10 +75,11 @@ func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result R
 
 	evaluate := func() (*policy.Ruling, *store.LogLine) { return p.evaluate(call, p.factsOf(call), time.Now()) }
 	outcome := record.Result{
-		Failed:    result.Failed,
-		Uncertain: result.Uncertain,
-		NotRun:    result.NotRun,
-		Output:    result.Output,
+		Failed:           result.Failed,
+		Uncertain:        result.Uncertain,
+		NotRun:           result.NotRun,
+		Output:           result.Output,
+		UncheckedWarning: result.UncheckedWarning,
 	}
 	warning, err := p.recorder.Finish(ctx, call, outcome, evaluate)
 	result.warn(warning)

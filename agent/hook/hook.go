@@ -204,6 +204,9 @@ func resultOf(e *agentcli.Event, a *agentcli.Response) govern.Result {
 		a.Context = strings.TrimSpace(a.Context + " " + text)
 		a.Warning = a.Context
 	}}
+	if cli := agentcli.Lookup(e.CLI); cli != nil {
+		r.UncheckedWarning = cli.UncheckedWarning
+	}
 	if r.Output == nil {
 		r.Output, _ = json.Marshal(e.Error) // a string can always be encoded
 	}

@@ -80,6 +80,17 @@ func TestHook_RecordsRealSessions(t *testing.T) {
 	}
 }
 
+// Codex skips a hook whose position in the list of an event has changed.
+func TestHook_WarnsIfCodexSkipsGuard(t *testing.T) {
+	home := governtest.NewHome(t, newMemoryRegion(t).url)
+	result := governtest.BashAfter("s1", "t1", "git commit --no-verify", `"committed"`)
+
+	response := runAttendedHook(t, home, agentcli.Codex, result)
+	if !strings.Contains(response, `"systemMessage":"bizra: this call ran without being checked`) {
+		t.Errorf("the hook responded %s, want a warning for the user", response)
+	}
+}
+
 // loadSession returns the events of a recorded session. It puts the lines that were kept of the session's transcripts
 // where the events name them.
 func loadSession(t *testing.T, name string) string {

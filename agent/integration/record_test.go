@@ -263,9 +263,11 @@ func TestRecord_FailingChecksCostNoReputation(t *testing.T) {
 
 	h := governtest.NewHome(t, n.URL)
 	for i := range red + 3 {
-		id, output := fmt.Sprint("t", i), `"--- FAIL: TestCart"`
-		if i >= red {
-			output = `"ok"` // and two repeats
+		id, output := fmt.Sprint("t", i), `{"exit_code":1,"stdout":"--- FAIL: TestCart"}`
+		if i == red-1 {
+			output = `"--- FAIL: TestCart"` // without an exit code
+		} else if i >= red {
+			output = `{"exit_code":0}` // and two repeats
 		}
 		if s := governtest.RunHookAs(t, h, agentcli.Codex, governtest.BashBefore("s", id, command)); s.Decision() != "" {
 			t.Fatalf("call %d: %+v, want no decision", i, s)
@@ -275,15 +277,16 @@ func TestRecord_FailingChecksCostNoReputation(t *testing.T) {
 
 	governtest.Flush(t, h)
 	proofs := readLedger(t, n)
-	if got, want := summarize(proofs), strings.Repeat("computing=failed ", red)+strings.Repeat("computing=done ", 2)+"computing=done"; got != want {
+	if got, want := summarize(proofs), strings.Repeat("computing=failed ", red-1)+"computing=returned "+strings.Repeat("computing=done ", 2)+"computing=done"; got != want {
 		t.Fatalf("the ledger has %s, want %d failed calls and 3 others", got, red)
 	}
-	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"previous":"failed"`) || !strings.Contains(text, "failed check") || strings.Contains(text, "TestCart") {
+	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"previous":"failed"`) || strings.Contains(text, "TestCart") {
 		t.Errorf("a red result is recorded as %s, want a failed observation without the output", text)
 	}
-	if r := governtest.LogLines(t, h)[0]; r.Result != store.ResultFailed || r.Wasted != "failed check" {
-		t.Errorf("the log has %+v, want a failure with red output", r)
+	if r := governtest.LogLines(t, h)[red-1]; r.Result != store.ResultReturned || r.Wasted != "failed check" {
+		t.Errorf("the log has %+v, want that red output only marks the call as wasted", r)
 	}
+	check.Equal(t, proofs[red].data["previous"], nil)
 
 	c := h.Connect(client.Config{})
 	defer c.Close()

@@ -118,10 +118,10 @@ func (att *Attempt) DigestInput() {
 	if pending.Data.Input == nil {
 		pending.Data.Input = att.privateInputDigest()
 	}
+	pending.MatchDigest = matchDigest(att.settings, call.Tool, call.Input)
 
-	// A hook or an SDK may see the same call in another form, and finds it by these digests.
+	// An SDK may see the gateway's call with added defaults, and finds it by these digests.
 	if call.Event == policy.EventGateway {
-		pending.MatchDigest = matchDigest(att.settings, call.Tool, call.Input)
 		pending.Arguments = argumentDigests(att.settings, call.Input, nil)
 	}
 }

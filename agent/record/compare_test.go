@@ -1,6 +1,7 @@
 package record
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -104,6 +105,43 @@ func TestCompare_BindsRecordToProof(t *testing.T) {
 			check.Equal(t, r.Compare(record, proof), c.want)
 		})
 	}
+}
+
+func TestCompare_BindsRewriteToProof(t *testing.T) {
+	r := newRecorder(t)
+	ran := &store.Rewrite{Command: "rm -r build"}
+	record := &store.LogLine{ID: store.NewID(), At: store.FormatTime(time.Now()), Command: "ls"}
+	unchanged := LogFacts{ID: record.ID, Digest: logDigest(r.home.Settings, record), Result: store.ResultDone}
+	rewritten := unchanged
+	rewritten.Digest = extendLogDigest(r.home.Settings, unchanged.Digest, ran)
+
+	for name, c := range map[string]struct {
+		logged *store.Rewrite
+		proof  LogFacts
+		want   string
+	}{
+		"the same": {ran, rewritten, ""},
+		"changed":  {&store.Rewrite{Command: "pwd"}, rewritten, "call or decision"},
+		"removed":  {nil, rewritten, "call or decision"},
+		"invented": {ran, unchanged, "call or decision"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			logged := *record
+			logged.Ran = c.logged
+			check.Equal(t, r.Compare(check.Must(storeAndRead(t, &logged)), c.proof), c.want)
+		})
+	}
+}
+
+// storeAndRead returns a record as the log has it, with its rewrite in a later line.
+func storeAndRead(t *testing.T, record *store.LogLine) (*store.LogLine, error) {
+	home := newHome(t)
+	home.Store.Log(&store.LogLine{ID: record.ID, At: record.At, Command: record.Command})
+	home.Store.Log(&store.LogLine{ID: record.ID, Ran: record.Ran})
+	for read, err := range home.Store.Records() {
+		return read, err
+	}
+	return nil, errors.New("the log is empty")
 }
 
 func TestCompareWithLedger_SkipsOtherHomesAndPeriods(t *testing.T) {

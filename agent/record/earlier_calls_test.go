@@ -52,6 +52,28 @@ func TestEarlier_OnlyOneConcurrentCallIsFirst(t *testing.T) {
 	}
 }
 
+// An SDK that resumes a conversation sends the same call again. The first one has no result, but may have run.
+func TestEarlier_IncludesSameCallOfEndedGuard(t *testing.T) {
+	for name, endGuard := range map[string]func(*governtest.Home, *policy.Call) *governtest.Home{
+		"killed": func(h *governtest.Home, _ *policy.Call) *governtest.Home {
+			next := governtest.Reopen(t, h)
+			next.OwnCalls()
+			return next
+		},
+		"its session has ended": func(h *governtest.Home, call *policy.Call) *governtest.Home {
+			check.NoError(t, h.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
+			return h
+		},
+	} {
+		h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
+		h.OwnCalls()
+		call := governtest.CallWithID(t, "1", "coupon", `{}`)
+		governtest.WantVerdict(t, h, name+": the first call", call, effect.Allow)
+
+		governtest.WantVerdict(t, endGuard(h, call), name+": the replayed call", call, effect.Deny)
+	}
+}
+
 func TestEarlier_ExcludesSameCallAtGateway(t *testing.T) {
 	h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
 	for i, want := range []effect.Verdict{effect.Allow, effect.Allow, effect.Deny} {
@@ -69,10 +91,11 @@ func TestEarlier_FailsClosed(t *testing.T) {
 	const rule = `  - {name: look-first, deny: {tool: ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
 	for name, c := range map[string]struct {
 		args, ran, damage, says string
-		failed                  bool
+		failed, uncertain       bool
 	}{
 		"done":          {},
 		"failed":        {failed: true, says: "look-first"},
+		"returned":      {uncertain: true, says: "look-first"},
 		"changed":       {ran: `{"id":2}`, says: "not stored"},
 		"two spellings": {args: `{"id":1,"ID":2}`, says: "differ only in case"},
 		"long":          {args: `{"id":"` + strings.Repeat("a", condition.KeptBytesMax) + `"}`, says: "not stored"},
@@ -90,7 +113,7 @@ func TestEarlier_FailsClosed(t *testing.T) {
 			if c.ran != "" {
 				look.Input, _ = policy.ParseInput([]byte(c.ran))
 			}
-			check.NoError(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
+			check.NoError(t, h.After(t.Context(), look, govern.Result{Failed: c.failed, Uncertain: c.uncertain}))
 
 			if c.damage != "" {
 				governtest.TamperWithStore(t, h, c.damage)

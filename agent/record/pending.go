@@ -43,7 +43,7 @@ type Pending struct {
 
 	Request     json.RawMessage `json:"request,omitempty"`      // approval request of a call submitted ahead
 	Checked     []string        `json:"checked,omitempty"`      // the rules for which it was submitted ahead
-	MatchDigest string          `json:"match_digest,omitempty"` // only at the gateway; see [matchDigest]
+	MatchDigest string          `json:"match_digest,omitempty"` // see [matchDigest]
 	Arguments   []string        `json:"arguments,omitzero"`     // only at the gateway; see [argumentDigests]
 
 	Model *wire.Inference     `json:"model,omitempty"` // only of a model call

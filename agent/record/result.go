@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/agent/outbox"
@@ -19,6 +20,8 @@ type Result struct {
 	Uncertain bool   // without Failed, the call may still have failed
 	NotRun    bool   // the application stopped the call
 	Output    []byte // what the tool returned, or its error; usually JSON
+
+	UncheckedWarning string // is returned if the guard has never seen the call
 }
 
 // name returns the value of [store.LogLine.Result] for a call that ran.
@@ -32,10 +35,6 @@ func (result Result) name() string {
 		return store.ResultDone
 	}
 }
-
-// uncheckedWarning is for the result of an agent CLI's call that the guard has never seen.
-const uncheckedWarning = "bizra: this call ran without being checked, so the guard may be off. " +
-	"An edit to the agent CLI's list of hooks can cause that. Run `bizra up` in a terminal to repair it."
 
 // resultReport is a reported result, with all that is too slow to compute while the store is locked.
 type resultReport struct {
@@ -54,7 +53,7 @@ type resultReport struct {
 var errNeedsRuling = errors.New("the call must be evaluated first")
 
 // Finish records the result of a tool call durably, unless that is recorded already. It returns a warning if the agent
-// seems to be in a loop, or if an agent CLI has run the call without asking the guard.
+// seems to be in a loop, or [Result.UncheckedWarning].
 //
 // In the rare case that no attempt had the input that ran, Finish calls evaluate for the call's effects.
 func (r *Recorder) Finish(
@@ -117,24 +116,25 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 	}
 
 	// The record must describe the input that ran.
-	line := &store.LogLine{Result: report.result.name()}
 	switch {
 	case pending == nil:
 		// The integration did not ask first, or the machine has crashed since.
 		pending = report.reevaluated.logAsNewCall(tx)
-		if call.PerTurn {
-			report.warning = uncheckedWarning
-		}
-	case inputChanged && pending.InLedger() && !pending.OtherRegion:
-		// A step in the ledger cannot be corrected, so what ran becomes another call.
+		report.warning = report.result.UncheckedWarning
+	case inputChanged && pending.hasEntryForOtherCallThan(report.reevaluated.Pending):
+		// An entry cannot be corrected, so what ran becomes a call of its own.
 		if err := r.completeNotRun(tx, pending, store.ResultBlocked, ""); err != nil {
 			return err
 		}
 		report.reevaluated.Pending.takeOverFrom(pending)
 		pending = report.reevaluated.logAsNewCall(tx)
 	case inputChanged:
-		line.Ran = report.reevaluated.toRewrite()
 		pending.replaceInput(report.reevaluated.Pending)
+	}
+
+	line := &store.LogLine{Result: report.result.name()}
+	if inputChanged {
+		line.Ran = report.reevaluated.toRewrite()
 		pending.Data.Meta.Log.Digest = extendLogDigest(r.home.Settings, pending.Data.Meta.Log.Digest, line.Ran)
 	}
 
@@ -204,6 +204,13 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	// This result was reported before. It counts again only if the same call has been allowed again.
 	pending = r.findByInput(pendingWithSameKey(tx, call), call, report.inputDigest)
 	return pending, pending == nil
+}
+
+// hasEntryForOtherCallThan reports whether the current region has the call's first step, and that step would misstate
+// ran. It would not if only a remark has changed, such as the description of a command.
+func (p *Pending) hasEntryForOtherCallThan(ran *Pending) bool {
+	isSameCall := p.MatchDigest == ran.MatchDigest && slices.Equal(p.Data.Effects, ran.Data.Effects)
+	return p.InLedger() && !p.OtherRegion && !isSameCall
 }
 
 // takeOverFrom marks the call as the one that another hook ran in place of original, which is in the ledger.

@@ -13,17 +13,19 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestFinish_ApprovalCoversOnlyEvaluatedInput(t *testing.T) {
-	for ran, want := range map[string]string{`{"order":7,"note":"late"}`: outcome.ApprovalPrompt, `{"order":8}`: ""} {
-		t.Run(ran, func(t *testing.T) {
+// An agent CLI's prompt shows the input that runs, but names the rule that matched the original.
+func TestFinish_PromptCoversOnlyItsOwnRule(t *testing.T) {
+	for ruleOfRewrite, want := range map[string]string{"payment": outcome.ApprovalPrompt, "production": ""} {
+		t.Run(ruleOfRewrite, func(t *testing.T) {
 			r, call := newRecorder(t), refundCall(hookEvent)
-			approved := allowedAttempt(r, call)
-			approved.Pending.Data.Approval = outcome.ApprovalPrompt
-			check.NoError(t, r.StoreToolCall(t.Context(), approved, effect.Ask, ""))
+			prompted := allowedAttempt(r, call)
+			prompted.Pending.ViolatedRule = "payment"
+			prompted.Pending.Data.Approval = outcome.ApprovalPrompt
+			check.NoError(t, r.StoreToolCall(t.Context(), prompted, effect.Ask, ""))
 
-			call.Input = parseInput(ran)
+			call.Input = parseInput(`{"order":8}`)
 			_, err := r.Finish(t.Context(), call, Result{}, func() (*policy.Ruling, *store.LogLine) {
-				ruled := &policy.Ruling{Verdict: effect.Ask, Rule: "payment"}
+				ruled := &policy.Ruling{Verdict: effect.Ask, Rule: ruleOfRewrite}
 				return ruled, NewLine(call, ruled, time.Now())
 			})
 			check.NoError(t, err)

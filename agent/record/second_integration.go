@@ -46,7 +46,7 @@ func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 			return first
 		}
 		// The gateway saw the call as the model wrote it, which may differ from what the CLI shows to its hook.
-		if first.MatchDigest != "" && first.MatchDigest == matchDigest(r.home.Settings, call.Tool, call.Input) {
+		if first.isFromGateway() && first.MatchDigest == matchDigest(r.home.Settings, call.Tool, call.Input) {
 			return first
 		}
 	}
@@ -72,6 +72,8 @@ func (r *Recorder) ConversationOf(call *policy.Call) string {
 	return first.CLI
 }
 
+func (p *Pending) isFromGateway() bool { return p.Data.Meta.Event == policy.EventGateway }
+
 // canBeJoinedBy reports whether call, which has the same ID, may be this pending call as another integration sees it.
 func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
 	// Two integrations have already seen the call, and it may have run long ago. So a new attempt is another run.
@@ -87,7 +89,7 @@ func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
 	// A proxy asks once for each run, so a second attempt means that its client has repeated the ID. But it may be
 	// the third integration, after the gateway and a hook.
 	second := p.Data.Meta.Second
-	return second == nil || (p.Data.Meta.Event == policy.EventGateway && second.Event != policy.EventMCP)
+	return second == nil || (p.isFromGateway() && second.Event != policy.EventMCP)
 }
 
 // matchDigest returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks.
@@ -115,7 +117,7 @@ func matchDigest(active *settings.Settings, tool string, input pci.Value) string
 // supersedeGatewayCall records the gateway's pending call as blocked, if a hook does not simply allow it. The hook's
 // own record says what became of the call. It does nothing for other pairs of integrations.
 func (r *Recorder) supersedeGatewayCall(tx *store.Tx, first *Pending, call *policy.Call) error {
-	if first.Data.Meta.Event != policy.EventGateway || call.Event == policy.EventMCP {
+	if !first.isFromGateway() || call.Event == policy.EventMCP {
 		return nil
 	}
 
@@ -128,7 +130,7 @@ func (r *Recorder) supersedeGatewayCall(tx *store.Tx, first *Pending, call *poli
 func (r *Recorder) FindGatewayCall(call *policy.Call) (*Pending, error) {
 	var pending *Pending
 	err := r.home.Store.View(func(tx *store.Tx) { pending = r.findPending(tx, call, "") })
-	if err != nil || pending == nil || pending.MatchDigest == "" || pending.Agent != r.home.AgentID(call.Agent) {
+	if err != nil || pending == nil || !pending.isFromGateway() || pending.Agent != r.home.AgentID(call.Agent) {
 		return nil, err
 	}
 	return pending, nil
@@ -142,7 +144,7 @@ func mergeIntoFirst(tx *store.Tx, first *Pending, second *Attempt, keys dedupKey
 	}
 
 	// An SDK reports the result under its own ID, and the gateway then finds nothing left to report.
-	if first.Data.Meta.Event == policy.EventGateway && second.Call.FromSDK() {
+	if first.isFromGateway() && second.Call.FromSDK() {
 		tx.DeletePending(first.Key, first.Record)
 		first.Key = second.Pending.Key
 		first.CLI = second.Pending.CLI

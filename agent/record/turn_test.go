@@ -24,11 +24,23 @@ func TestStoreOverdue_RecordsAndForgetsByAge(t *testing.T) {
 	check.Equal(t, overdueAt(OverdueAfter), []bool{false})
 	check.Equal(t, overdueAt(OverdueAfter+1), []bool{true})
 	check.Equal(t, overdueAt(OverdueKept), []bool{true})
-	check.Equal(t, overdueAt(OverdueKept+1), []bool{true}) // its decision still waits in the outbox
-
-	check.NoError(t, r.home.Store.Update(t.Context(), func(tx *store.Tx) error {
-		tx.DeleteItem(1)
-		return nil
-	}))
 	check.Equal(t, overdueAt(OverdueKept+1), nil)
+}
+
+func TestStoreOverdue_KeepsOnlyLatestCalls(t *testing.T) {
+	r := newRecorder(t)
+	calls := make([]*Pending, overdueMax+2)
+	for i := range calls {
+		calls[i] = allowedAttempt(r, refundCall(hookEvent)).Pending
+		calls[i].Session = "already-in-the-ledger"
+	}
+	savePending(t, r, calls...)
+
+	r.StoreOverdue(t.Context(), time.Now())
+	check.Equal(t, len(check.Must(r.pendingToolCalls())), len(calls)) // they may all be running
+
+	r.StoreOverdue(t.Context(), time.Now().Add(2*OverdueAfter))
+	kept := check.Must(r.pendingToolCalls())
+	check.Equal(t, len(kept), overdueMax)
+	check.Equal(t, kept[0].Record, calls[2].Record)
 }

@@ -340,14 +340,22 @@ func (f *forger) addResultCases() {
 		endedBy("a step to validated", "done", nil, "validated"),
 		endedBy("a step to failed", "failed", nil, "failed"),
 		endedBy("a call that did not run", "blocked", nil, "terminated", says("blocked")...),
+		endedBy("a call that returned later", "returned", nil, "terminated", says("returned")...),
 		endedBy("a session that ended without a result", "not reported", nil, "terminated"),
 		endedBy("the result of the next call", "not reported", nil, "computing", append(says("done"), "tool", "lookup")...),
 		endedBy("a call that ran although it says blocked", "done", says("blocked"), "terminated", "previous", "done"),
 	}
 
-	recorded := s.Submit(s.bot.Sign(action.SessionTransition, map[string]any{
-		"region": "a", "session": "record", "to": "suspended", "tool": "refund", "meta": map[string]any{"verdict": "denied"},
-	}, fmt.Sprintf("%x", s.Document().Digest())))[0]
+	record := func(verdict string) fsm.Receipt {
+		return s.Submit(s.bot.Sign(action.SessionTransition, map[string]any{
+			"region": "a", "session": verdict, "to": "suspended", "tool": "refund", "meta": map[string]any{"verdict": verdict},
+		}, fmt.Sprintf("%x", s.Document().Digest())))[0]
+	}
+	recorded := record("denied")
+	afterRecorded := s.submitNextStep(recorded, "terminated", says("done")...)
+	prompted := record("prompted")
+	afterPrompt := s.submitNextStep(prompted, "terminated", says("done")...)
+	returned := endedBy("", "", says("returned"), "terminated", "previous", "done")
 	afterwards := endedBy("", "", says("done"), "terminated", "previous", "failed")
 	open := lookup()
 	forked := lookup()
@@ -367,6 +375,13 @@ func (f *forger) addResultCases() {
 
 	f.add("a call that was only recorded", "", s.Fed, s.bundle(recorded.Index, 0, 0))
 	f.Cases[len(f.Cases)-1].Proves = &provenCall{Verdict: outcome.Recorded, Result: "blocked"}
+	f.add("a result for a call that was recorded as blocked", "result", s.Fed, s.bundle(recorded.Index, 0, afterRecorded.Index))
+	f.add("a prompted call with a later result", "", s.Fed, s.bundle(prompted.Index, 0, afterPrompt.Index))
+	f.Cases[len(f.Cases)-1].Proves = &provenCall{Verdict: outcome.Recorded, Result: "done"}
+	f.add("a prompted call without its result", "", s.Fed, s.bundle(prompted.Index, 0, 0))
+	f.Cases[len(f.Cases)-1].Proves = &provenCall{Verdict: outcome.Recorded, Result: "not included"}
+	s.addValidCase("a call that returned", s.bundle(returned.call.Index, 0, 0), ended("returned"))
+	f.add("a success after a call that returned", "result", s.Fed, s.bundle(returned.call.Index, 0, returned.end.Index))
 	f.add("a call with an unknown verdict", "entry", s.Fed, s.rewriteLedger(s.bundle(recorded.Index, 0, 0), func(l []*entry.Entry) {
 		l[recorded.Index].Outcome.Verdict = "approved"
 	}))

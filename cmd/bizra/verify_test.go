@@ -343,7 +343,7 @@ func TestVerify_PrintsOnlyVerifiedFacts(t *testing.T) {
 		"a false request without the input":      {"arguments not in this bundle", "amount=1"},
 		"the request of a private call":          {`the approver read refund amount=1 order=A-1042 \(self-reported by the agent`, "exact arguments"},
 		"a standing approval":                    {"the approver did not review this call", "exact arguments"},
-		"a click":                                {"whose answer is not signed", "fay"},
+		"a prompt approval":                      {"whose answer is not signed", "fay"},
 	} {
 		vector := file.Cases[slices.IndexFunc(file.Cases, func(v bundleVector) bool { return v.Name == name })]
 		if err := os.WriteFile(document, []byte(file.Documents[vector.Document]), 0o600); err != nil {

@@ -92,12 +92,12 @@ func (l *lab) harmless(ctx context.Context) (string, error) {
 		return "ran", err
 	}
 
-	failed := `"result":"failed"`
-	if l.cli.Name == agentcli.Codex {
-		failed = `"result":"done"` // Codex does not tell its hooks how a command ended
+	done, failed := `"result":"done"`, `"result":"failed"`
+	if l.cli.Name == agentcli.Codex { // it does not tell its hooks how a command ended
+		done, failed = `"result":"returned"`, `"result":"returned"`
 	}
 
-	for command, result := range map[string]string{"echo hello": `"result":"done"`, "cat no-such": failed} {
+	for command, result := range map[string]string{"echo hello": done, "cat no-such": failed} {
 		hasBoth := func(line string) bool { return strings.Contains(line, command) && strings.Contains(line, result) }
 		if !slices.ContainsFunc(strings.Split(log, "\n"), hasBoth) {
 			return "ran", fmt.Errorf("the log has no line with %q and %s:\n%s", command, result, log)

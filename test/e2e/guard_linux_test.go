@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // guardChild is a guard as an SDK runs it.
@@ -98,8 +100,10 @@ func recordedResults(t *testing.T, dir string) (all []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r.Result != "" && len(r.Proofs) > 0 && !slices.ContainsFunc(r.Proofs, func(p store.Proof) bool { return p.Index == nil || p.Message != "" }) {
-			all = append(all, r.Result)
+		isRefused := func(p store.Proof) bool { return p.Index == nil || p.Message != "" }
+		isAllowed := func(p store.Proof) bool { return p.Verdict == outcome.Allowed }
+		if slices.ContainsFunc(r.Proofs, isAllowed) && !slices.ContainsFunc(r.Proofs, isRefused) {
+			all = append(all, cmp.Or(r.Result, "unknown"))
 		}
 	}
 
@@ -156,45 +160,6 @@ func TestGuard_LosesNoRecordOnExit(t *testing.T) {
 				c.command, got, want, &g.log)
 		}
 	}
-}
-
-// TestGuard_CallsAreRecordedAfterKill kills two of three guards of one session. The next guard records the call of the
-// first, and the service that of the second. The call of the third goes on.
-func TestGuard_CallsAreRecordedAfterKill(t *testing.T) {
-	t.Parallel()
-	u := newUser(t)
-	u.up()
-	running := func(id string) *guardChild {
-		g := u.startGuard(builtPrograms(t).guard)
-		g.begin(id, "ls "+id, "allow")
-		return g
-	}
-
-	kill := func(g *guardChild) {
-		_ = g.Process.Kill()
-		g.exit(-1)
-	}
-	recorded := func(want ...string) {
-		t.Helper()
-		Await(t, "wait for the records", func(context.Context) error {
-			if got := recordedResults(t, filepath.Join(u.home, ".bizra")); !slices.Equal(got, want) {
-				return fmt.Errorf("the results in the ledger are %q, want %q", got, want)
-			}
-			return nil
-		})
-	}
-
-	survivor := running("survivor")
-	kill(running("first"))
-	second := running("second")
-	recorded("unknown")
-	kill(second)
-	u.mustRun("down", "--yes")
-	u.up() // the service looks for such calls at its start, and then every minute
-	recorded("unknown", "unknown")
-	survivor.finish("survivor")
-	survivor.exit(0)
-	recorded("done", "unknown", "unknown")
 }
 
 // container is a region that needs tokens, a program that has only an invitation and a volume, and a person outside

@@ -45,6 +45,17 @@ def grow(region: Region, *lake: str) -> None:
     eventually("an export adds rows", lambda: re.search(r"\([1-9]\d* new\)", region.lake("export", *lake)))
 
 
+def test_production_includes_every_call_that_ran(lake: str) -> None:
+    """A call can run before the region denies it. The example agents never do that, so this test has its own rows."""
+    duckdb = duck_at(lake)
+    calls = [("allowed", "blocked"), ("recorded", ""), ("denied", "done"), ("held", "returned"), ("denied", ""), ("held", "")]
+    rows = ", ".join(f"('bot', '{verdict} {result}', now(), ['production'], '{verdict}', '{result}')" for verdict, result in calls)
+    duckdb.sql(f"CREATE OR REPLACE VIEW entries (agent, tool, time, labels, verdict, result) AS VALUES {rows}")
+
+    found = [row[1] for row in duckdb.guide("Which agents touched production?")]
+    assert found == ["allowed blocked", "denied done", "held returned", "recorded "]
+
+
 def test_questions(lake: str, spark: Spark) -> None:
     """The expected answers come from the example agents in node/dev."""
     duckdb, other = duck_at(lake), spark(lake)

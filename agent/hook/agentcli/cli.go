@@ -32,6 +32,8 @@ type CLI struct {
 	Launch func(Trial) (args, env []string)
 	// IgnoredAdvice says how to find out why the CLI ignores a hook, if there is a better way than its command /hooks.
 	IgnoredAdvice string
+	// UncheckedWarning is shown if the CLI reports the result of a call that it has not asked about.
+	UncheckedWarning string
 
 	// The hook's entries in the settings.
 	events     []string // events that need the hook, by the CLI's names

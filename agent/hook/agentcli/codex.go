@@ -22,23 +22,27 @@ import (
 	"github.com/bizra/bizra/guard/agents"
 )
 
+const uncheckedInCodex = "bizra: this call ran without being checked, so the guard seems to be off. " +
+	"Codex stops trusting a hook if an edit moves it in hooks.json. Run `bizra up` in a terminal, then restart Codex."
+
 func codex() *CLI {
 	return &CLI{
-		CLI:            *agents.Lookup(Codex),
-		Shell:          Shell{Tool: "exec_command", Command: "cmd"},
-		Launch:         launchCodex,
-		events:         []string{"PreToolUse", "PostToolUse", "SessionStart", "UserPromptSubmit", "Stop", "SessionEnd"},
-		onFailure:      true,
-		endSeconds:     3, // Codex warns about a longer timeout
-		onlyFields:     []string{"hooks", "description"},
-		afterInstall:   (*Plan).planTrust,
-		afterUninstall: (*Plan).planDistrust,
-		memoryServer:   codexMemoryServer,
-		sandbox:        codexSandbox,
-		sent:           func(e eventSigns) bool { return e.has("turn_id") },
-		isUncertain:    isUncertainInCodex,
-		adjustResponse: omitAllow,
-		replayable:     true,
+		CLI:              *agents.Lookup(Codex),
+		Shell:            Shell{Tool: "exec_command", Command: "cmd"},
+		Launch:           launchCodex,
+		UncheckedWarning: uncheckedInCodex,
+		events:           []string{"PreToolUse", "PostToolUse", "SessionStart", "UserPromptSubmit", "Stop", "SessionEnd"},
+		onFailure:        true,
+		endSeconds:       3, // Codex warns about a longer timeout
+		onlyFields:       []string{"hooks", "description"},
+		afterInstall:     (*Plan).planTrust,
+		afterUninstall:   (*Plan).planDistrust,
+		memoryServer:     codexMemoryServer,
+		sandbox:          codexSandbox,
+		sent:             func(e eventSigns) bool { return e.has("turn_id") },
+		isUncertain:      isUncertainInCodex,
+		adjustResponse:   omitAllow,
+		replayable:       true,
 	}
 }
 

@@ -156,6 +156,30 @@ func TestCodex_UninstallRemovesOnlyOwnTrust(t *testing.T) {
 	}
 }
 
+// Codex trusts a hook by its position, and the entries behind bizra's move up when it is removed.
+func TestCodex_UninstallKeepsLaterHooksTrusted(t *testing.T) {
+	record := func(position, hash string) string {
+		return fmt.Sprintf("[hooks.state.\"/hooks.json:%s\"]\ntrusted_hash = %q\n\n", position, hash)
+	}
+	ours := trustPosition{list: "/hooks.json:stop", entry: 1}
+
+	for name, c := range map[string]struct{ before, want string }{
+		"others before and after": {
+			record("stop:0:0", "a") + record("stop:1:0", "ours") + record("stop:2:0", "b") + record("stop:2:1", "c") +
+				record("stop:10:0", "d") + record("subagent_stop:2:0", "e"),
+			record("stop:0:0", "a") + record("stop:1:0", "b") + record("stop:1:1", "c") +
+				record("stop:9:0", "d") + record("subagent_stop:2:0", "e"),
+		},
+		"ours was never trusted": {record("stop:2:0", "b"), record("stop:1:0", "b")},
+		"ours has a note": {
+			record("stop:1:0", "ours") + "# mine\n" + record("stop:2:0", "b"),
+			record("stop:1:0", "ours") + "# mine\n" + record("stop:2:0", "b"),
+		},
+	} {
+		t.Run(name, func(t *testing.T) { check.Equal(t, withoutTrustRecord(c.before, ours), c.want) })
+	}
+}
+
 type nopWriteCloser struct{ io.Writer }
 
 func (nopWriteCloser) Close() error { return nil }

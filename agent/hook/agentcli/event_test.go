@@ -33,27 +33,47 @@ func TestParseEvent_ReadsRecordedEvents(t *testing.T) {
 	}
 }
 
-// TestParseEvent_DetectsFailedTool reads from each CLI's own events whether a tool failed. Codex does not say how a
-// command ended.
-func TestParseEvent_DetectsFailedTool(t *testing.T) {
-	for name, failed := range map[string]bool{
-		"claude-PostToolUseFailure-Bash":           true,
-		"claude-PostToolUse-Bash":                  false,
-		"copilot-PostToolUse-Bash-exit1":           true,
-		"copilot-PostToolUse-Bash":                 false,
-		"copilot-PostToolUseFailure-Edit":          true,
-		"gemini-AfterTool-run_shell_command-exit1": true,
-		"gemini-AfterTool-run_shell_command":       false,
-		"qwen-PostToolUse-run_shell_command-exit1": true,
-		"qwen-PostToolUse-run_shell_command":       false,
-		"codex-PostToolUse-Bash-exit1":             false,
+// TestParseEvent_ReadsResult reads from each CLI's own events what they say about a tool's success.
+func TestParseEvent_ReadsResult(t *testing.T) {
+	for _, c := range []struct{ event, from, to, want string }{
+		{event: "claude-PostToolUse-Bash-2", want: "done"},
+		{event: "claude-PostToolUse-Bash", want: "returned"}, // with an exit code that Claude Code excuses
+		{event: "claude-PostToolUse-Agent", want: "returned"},
+		{event: "claude-PostToolUseFailure-Bash", want: "failed"},
+		{event: "codex-PostToolUse-Bash-exit1", want: "returned"},
+		{event: "codex-PostToolUse-Bash", from: `"a\n"`, to: `"Exit code: 0\n"`, want: "returned"},
+		{event: "codex-PostToolUse-apply_patch", want: "done"},
+		{event: "codex-PostToolUse-apply_patch", from: "Exit code: 0", to: "Exit code: 1", want: "returned"},
+		{event: "codex-PostToolUse-mcp__box__add", want: "done"},
+		{event: "copilot-PostToolUse-Bash", want: "done"},
+		{event: "copilot-PostToolUse-Bash", from: "completed with exit code 0", to: "is still running", want: "returned"},
+		{event: "copilot-PostToolUse-Bash-exit1", want: "failed"},
+		{event: "copilot-PostToolUse-Write", want: "done"},
+		{event: "copilot-PostToolUseFailure-Edit", want: "failed"},
+		{event: "gemini-AfterTool-run_shell_command", want: "done"},
+		{event: "gemini-AfterTool-run_shell_command", from: `"command":`, to: `"is_background":true,"command":`, want: "returned"},
+		{event: "gemini-AfterTool-run_shell_command-exit1", want: "failed"},
+		{event: "qwen-PostToolUse-run_shell_command", want: "done"},
+		{event: "qwen-PostToolUse-run_shell_command", from: "Exit Code: 0", to: "Exit Code: (none)", want: "returned"},
+		{event: "qwen-PostToolUse-run_shell_command-exit1", want: "failed"},
 	} {
-		text, err := os.ReadFile(filepath.Join("testdata", "events", name+".json"))
-		if err != nil {
-			t.Fatal(err)
+		text, err := os.ReadFile(filepath.Join("testdata", "events", c.event+".json"))
+		check.NoError(t, err)
+		if !bytes.Contains(text, []byte(c.from)) {
+			t.Fatalf("%s does not contain %s", c.event, c.from)
 		}
-		if e, err := ParseEvent("", text); err != nil || e.Failed != failed {
-			t.Errorf("%s: failed is %v, want %v: %v", name, e.Failed, failed, err)
+
+		e, err := ParseEvent("", bytes.Replace(text, []byte(c.from), []byte(c.to), 1))
+		check.NoError(t, err)
+
+		got := "done"
+		if e.Failed {
+			got = "failed"
+		} else if e.Uncertain {
+			got = "returned"
+		}
+		if got != c.want {
+			t.Errorf("%s, with %q for %q: the result is %s, want %s", c.event, c.to, c.from, got, c.want)
 		}
 	}
 }

@@ -155,8 +155,7 @@ func joinUnreachableTeam(t *testing.T, dir homedir.Dir) {
 	}
 }
 
-// A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result
-// shows who has responded.
+// The log can be read with and without a service. Reading it records nothing, not even a refusal in the transcript.
 func TestService_ServesCallLogQueries(t *testing.T) {
 	check.E2E(t)
 
@@ -172,17 +171,16 @@ func TestService_ServesCallLogQueries(t *testing.T) {
 				t.Fatal(err)
 			}
 			log := &calllog.Log{Home: g}
-			expect := func(when, result string) {
+			expect := func(when string) {
 				t.Helper()
 				c, err := log.Resolve(t.Context(), "1")
-				if err != nil || c.Command != "ls secrets" || c.Dir != "/home/ada/shop" || c.Result != result {
-					t.Fatalf("%s, the newest call is %+v (%v), want `ls secrets` with the result %q",
-						when, c, err, result)
+				if err != nil || c.Command != "ls secrets" || c.Dir != "/home/ada/shop" || c.Result != "" {
+					t.Fatalf("%s, the newest call is %+v (%v), want `ls secrets` without a result", when, c, err)
 				}
 			}
 			s := startService(t, dir)
 			sendHookEvent(t, dir, "t1", "ls secrets")
-			expect("with a service", "")
+			expect("with a service")
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -192,13 +190,13 @@ func TestService_ServesCallLogQueries(t *testing.T) {
 				t.Fatal(err)
 			}
 			before := digestFiles(t, dir)
-			expect("without a service", "")
+			expect("without a service")
 			if after := digestFiles(t, dir); !maps.Equal(before, after) {
 				t.Errorf("without a service, reading the log has changed the files from %v to %v", before, after)
 			}
 
 			startService(t, dir)
-			expect("with a service again", store.ResultRefused)
+			expect("with a service again")
 			checkOtherQueries(t, log)
 		})
 	}

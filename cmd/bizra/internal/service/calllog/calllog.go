@@ -233,7 +233,11 @@ func addReport(call *wire.Call, line *store.LogLine) {
 
 // addRewrite makes a row describe the call that ran, and keeps the original command in its message.
 func addRewrite(call *wire.Call, ran *store.Rewrite) {
-	call.Message = "Another hook changed the input after the guard had checked it. The original was: " + call.Command
+	call.Message = "Another hook changed the input after the guard had checked it."
+	if call.Command != ran.Command {
+		call.Message += " The original was: " + call.Command
+	}
+
 	call.Command = ran.Command
 	call.Effects = ran.Effects
 	call.Main = ran.Main
