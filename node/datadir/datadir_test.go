@@ -129,6 +129,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		{"1ea365202", 5},
 		{"b7dd217e5", 6},
 		{"3575abfe1", 7},
+		{"e5267b3af", 8},
 	}
 
 	for i := 1; i < len(history); i++ {
