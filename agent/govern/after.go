@@ -109,7 +109,7 @@ func (r *Result) warn(text string) {
 }
 
 // AfterGatewayCall is [Governor.After] for the gateway, which knows only the ID of the call; it has no Tool and no
-// Input. It does nothing unless the gateway has passed the call and no integration has reported its result.
+// Input. It does nothing unless the gateway has passed the call and no other integration reports its result.
 func (g *Governor) AfterGatewayCall(ctx context.Context, call policy.Call, result Result) error {
 	pending, err := g.recorder.FindGatewayCall(&call)
 	if pending == nil {

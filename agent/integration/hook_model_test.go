@@ -64,8 +64,8 @@ func (m move) String() string {
 }
 
 func drawMoves(seed uint64) []move {
-	kinds := strings.Fields("call call call call call call done done failed returned rewritten yes no " +
-		"esc stop stop prompt clear kill restart lunch join")
+	kinds := slices.Concat(slices.Repeat([]string{"call"}, 6), slices.Repeat([]string{"done", "stop"}, 2),
+		strings.Fields("failed returned rewritten yes no esc prompt clear kill restart lunch join"))
 	random := rand.New(rand.NewPCG(seed, 0))
 
 	moves := make([]move, 20)
@@ -358,7 +358,9 @@ func (d *workday) checkLedgers(call *modelCall, logID string, rowsByRegion [][]*
 		}
 	}
 
-	d.noteFault("a call is missing from the ledger", count == 0)
+	// What replaces a call of the old region is sent to neither region.
+	isLocalOnly := call.rewritten != "" && call.resultRegion != call.region
+	d.noteFault("a call is missing from the ledger", count == 0 && !isLocalOnly)
 	d.noteFault("one call has two rows in the ledger", count > 1)
 }
 
@@ -373,6 +375,7 @@ func (d *workday) checkRow(call *modelCall, row *calls.Row) {
 	d.noteFault("a call that ran is shown as stopped", call.hasStarted && row.IsStopped())
 	d.noteFault("the region did not evaluate a call that needed no prompt", !call.prompts && !isAllowed)
 	d.noteFault("a prompted call is allowed without a result", call.prompts && isAllowed && !wire.IsFinished(row.Result))
+	d.noteFault("a call that ran has a false approval", wire.IsFinished(row.Result) && call.prompts != (row.Approver == outcome.ApprovalPrompt))
 	d.noteFault("a prompted call has no rule", call.prompts && row.Rule == "" && row.ClaimedRule == "")
 
 	// After a change of region, a result goes only to the log.

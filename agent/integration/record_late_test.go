@@ -2,10 +2,14 @@ package integration_test
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
@@ -13,35 +17,114 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
+
+// passAtGateway lets the gateway allow a call, and returns the function by which it reports a result.
+func passAtGateway(t *testing.T, home *governtest.Home, call *policy.Call) (report func(govern.Result)) {
+	t.Helper()
+	call.Event = policy.EventGateway
+	governtest.WantVerdict(t, home, "at the gateway", call, effect.Allow)
+
+	return func(result govern.Result) {
+		byID := policy.Call{Agent: call.Agent, Session: call.Session, ID: call.ID, Dir: call.Dir, Event: call.Event}
+		check.NoError(t, home.AfterGatewayCall(t.Context(), byID, result))
+	}
+}
+
+func passTenMinutes(t *testing.T, home *governtest.Home) {
+	record.New(home.Home).StoreOverdue(t.Context(), time.Now().Add(2*record.OverdueAfter))
+}
 
 // TestGateway_ResultSkipsOverdueCallWithSameID has a model that reuses its IDs, and a client that repeats a request.
 func TestGateway_ResultSkipsOverdueCallWithSameID(t *testing.T) {
 	check.E2E(t)
 
-	h := newManualHome(t, startRegion(t).URL)
-	pass := func(command string) *policy.Call {
-		c := governtest.ListCall(t)
-		c.ID, c.Event = "call_0", policy.EventGateway
-		c.Input, _ = policy.ParseInput(fmt.Appendf(nil, `{"command":%q}`, command))
-		h.Before(t.Context(), c)
-		return c
+	// Under a limit, the calls are submitted ahead.
+	for _, rules := range [][]string{nil, {dailyLimit}} {
+		home := newManualHome(t, startRegion(t, withRules(t, rules...)).URL)
+		neverRun, run := refundOf(t, 100), refundOf(t, 20)
+		neverRun.ID, run.ID = "call_0", "call_0"
+
+		passAtGateway(t, home, neverRun)
+		passTenMinutes(t, home)
+		report := passAtGateway(t, home, run)
+		report(govern.Result{})
+		report(govern.Result{})
+
+		lines := governtest.LogLines(t, home)
+		check.Equal(t, []string{lines[0].Result, lines[1].Result}, []string{"", wire.ResultDone})
+	}
+}
+
+// What the gateway takes for a result may be the news that a command is still running, or that the user has said No.
+func TestGateway_LeavesResultToHook(t *testing.T) {
+	for name, c := range map[string]struct{ transcript, lastEvent, want string }{
+		"polled":  {"", governtest.BashAfter("s1", "t1", "npm test", governtest.SuccessOutput), "npm test: allowed, done"},
+		"refused": {refusalOfT1, governtest.StopEvent("s1"), "npm test: recorded, refused"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			region := newMemoryRegion(t)
+			home := governtest.NewHome(t, region.url)
+			transcript := filepath.Join(t.TempDir(), "session.jsonl")
+			before := strings.Replace(governtest.BashBefore("s1", "t1", "npm test"), "/t.jsonl", transcript, 1)
+
+			atGateway := governtest.CallFromEvent(t, before)
+			atGateway.Transcript = ""
+			report := passAtGateway(t, home, atGateway)
+			runAttendedHook(t, home, agentcli.Claude, before)
+
+			check.NoError(t, os.WriteFile(transcript, []byte(c.transcript), 0o600))
+			report(govern.Result{Failed: true})
+			runAttendedHook(t, home, agentcli.Claude, c.lastEvent)
+			governtest.Flush(t, home)
+
+			check.Equal(t, describeRecords(t, home, region), []string{c.want})
+		})
+	}
+}
+
+const refusalOfT1 = `{"tool_use_id":"t1","toolDenialKind":"user-rejected","toolDenialByPerson":true}` + "\n"
+
+// The guard has allowed the call and sent its decision, and then the user says No at the CLI's own prompt.
+func TestEnd_FindsRefusalOfOverdueCall(t *testing.T) {
+	for name, subagent := range map[string]string{"session.jsonl": "", "session/subagents/agent-a1.jsonl": "a1"} {
+		region := newMemoryRegion(t)
+		home, dir := governtest.NewHome(t, region.url), t.TempDir()
+		before := governtest.ToolEvent("PreToolUse", "s1", "Bash", "t1",
+			`"tool_input":{"command":"npm test"}`, fmt.Sprintf(`"agent_id":%q`, subagent))
+
+		runAttendedHook(t, home, agentcli.Claude, strings.Replace(before, "/t.jsonl", dir+"/session.jsonl", 1))
+		if subagent != "" {
+			runAttendedHook(t, home, agentcli.Claude, governtest.StopEvent("s1"))
+		}
+		passTenMinutes(t, home)
+
+		transcript := filepath.Join(dir, name)
+		check.NoError(t, os.MkdirAll(filepath.Dir(transcript), 0o700), os.WriteFile(transcript, []byte(refusalOfT1), 0o600))
+		runAttendedHook(t, home, agentcli.Claude, governtest.StopEvent("s1"))
+		governtest.Flush(t, home)
+
+		check.Equal(t, describeRecords(t, home, region), []string{"npm test: allowed, refused"})
+	}
+}
+
+// Claude Code writes the user's answer into the input of its question.
+func TestLateResult_AnsweredQuestionIsSameCall(t *testing.T) {
+	region := newMemoryRegion(t)
+	home := governtest.NewHome(t, region.url)
+	send := func(name, input string) {
+		event := governtest.ToolEvent(name, "s1", "AskUserQuestion", "t1", `"tool_input":`+input)
+		runAttendedHook(t, home, agentcli.Claude, event)
 	}
 
-	c := pass("touch never") // the application never runs it
-	check.NoError(t, h.End(t.Context(), record.Session{Agent: c.Agent, ID: c.Session}))
-	pass("touch ran")
-	for range 2 {
-		reported := policy.Call{Agent: c.Agent, Session: c.Session, ID: c.ID, Dir: c.Dir, Event: c.Event}
-		check.NoError(t, h.AfterGatewayCall(t.Context(), reported, govern.Result{Output: []byte("ok")}))
-	}
+	send("PreToolUse", `{"questions":[{"question":"Which?"}]}`)
+	passTenMinutes(t, home)
+	send("PostToolUse", `{"questions":[{"question":"Which?"}],"answers":{"Which?":"This"}}`)
+	governtest.Flush(t, home)
 
-	var got []string
-	for _, line := range governtest.LogLines(t, h) {
-		got = append(got, line.Command+": "+line.Result)
-	}
-	check.Equal(t, got, []string{"touch never: ", "touch ran: done"})
+	check.Equal(t, describeRecords(t, home, region), []string{"AskUserQuestion: allowed, done"})
 }
 
 // lateCall is a call whose turn ends before its result arrives.

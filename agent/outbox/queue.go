@@ -49,7 +49,7 @@ type chainState struct {
 	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
 	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
 
-	Attempted bool `json:"attempted,omitempty"` // a call of the session has been signed for this region
+	CallDenied bool `json:"call_denied,omitempty"` // the region has denied a call that this machine let run
 
 	Tries    int           `json:"tries,omitempty"`    // re-signed rounds since the last finished item
 	Replaced []uint64      `json:"replaced,omitempty"` // items that get a stand-in
@@ -290,10 +290,11 @@ func (sub *submitter) signItem(queue *sessionQueue, item *roundItem, key *pci.Pr
 		// The region did accept the call, although no receipt arrived in time. So end the call's session with the
 		// result that it did not run, instead of recording a denial.
 		return signer.addEnvelope(stepID{Seq: item.Seq}, notRunStep(item.Step))
-	case item.Effects != nil && queue.Attempted && queue.chain.Ahead().Head == "":
-		// The region has denied the call after this machine let it run, for example because a rule has changed. A
-		// denied step opens no session, so no step can follow it.
+	case item.Effects != nil && queue.CallDenied:
+		// No step can follow a denied one, so the result needs a row of its own.
 		return signer.addEnvelope(stepID{Seq: item.Seq}, ranAnywayStep(item.Item))
+	case item.Effects != nil && queue.chain.Ahead().Head == "" && len(queue.chain.Pending()) > 0:
+		return errChainFull // the call's denial is predicted, so wait for its receipt
 	case queue.unattended && item.claimsPrompt():
 		return errors.New("the call was approved at a prompt, but the agent is not registered as attended " +
 			"in this region")
@@ -339,7 +340,6 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	_, err = chain.Sign(next, func(payload *client.Payload) (*client.Proof, error) {
 		proof, err := s.signPayload(payload, attachments)
 		if err == nil && step.To == StateComputing {
-			s.queue.Attempted = true
 			s.queue.rememberResult(proof, parseCallResult(stored))
 		}
 		return proof, err

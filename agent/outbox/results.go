@@ -129,6 +129,7 @@ func (sub *submitter) handleDecided(
 		return
 	}
 	queue.storeReceipt(item, settled.Receipt)
+	queue.CallDenied = queue.CallDenied || (item.Kind == store.ItemCall && refusal != nil)
 
 	// The entry of an expected denial is the call's record. But the region counts spending only in steps that it
 	// accepts, so an item that has spent something still needs a stand-in.

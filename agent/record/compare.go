@@ -103,12 +103,7 @@ func (l LogFacts) mayHaveRun() bool {
 
 // Compare returns the name of the first part of a log record that differs from its proof, or "" if they agree.
 func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
-	// A proof without a result was made before the call ran, so it cannot cover a change of the input.
-	digest := logDigest(r.home.Settings, record)
-	if proof.Result != "" {
-		digest = extendLogDigest(r.home.Settings, digest, record.Ran)
-	}
-
+	digest := extendLogDigest(r.home.Settings, logDigest(r.home.Settings, record), record.Ran)
 	switch {
 	case proof.ID != record.ID || proof.Digest != digest:
 		return "call or decision"

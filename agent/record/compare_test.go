@@ -120,10 +120,11 @@ func TestCompare_BindsRewriteToProof(t *testing.T) {
 		proof  LogFacts
 		want   string
 	}{
-		"the same": {ran, rewritten, ""},
-		"changed":  {&store.Rewrite{Command: "pwd"}, rewritten, "call or decision"},
-		"removed":  {nil, rewritten, "call or decision"},
-		"invented": {ran, unchanged, "call or decision"},
+		"the same":                             {ran, rewritten, ""},
+		"changed":                              {&store.Rewrite{Command: "pwd"}, rewritten, "call or decision"},
+		"removed":                              {nil, rewritten, "call or decision"},
+		"invented":                             {ran, unchanged, "call or decision"},
+		"invented for a call without a result": {ran, LogFacts{ID: record.ID, Digest: unchanged.Digest}, "call or decision"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			logged := *record

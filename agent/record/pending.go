@@ -32,6 +32,7 @@ type Pending struct {
 	Transcript   string          `json:"transcript,omitempty"`
 	InputChanged bool            `json:"changed,omitempty"`       // another hook changed the input
 	Overdue      bool            `json:"overdue,omitempty"`       // see [Recorder.queueDecision]
+	TurnEnded    bool            `json:"turn_ended,omitempty"`    // its transcript has been searched for a refusal
 	OtherRegion  bool            `json:"other_region,omitempty"`  // see [Recorder.QueueForOldRegion]
 	Private      bool            `json:"private,omitempty"`       // the result may quote a memory
 	SendsOutput  bool            `json:"sends_output,omitempty"`  // even if the record is not a full one
@@ -90,7 +91,7 @@ func (p *Pending) forget(tx *store.Tx) {
 	}
 }
 
-// ageAt returns how far the time of the call is from now, in either direction, because the clock may have been set back.
+// ageAt returns how far the call is from now, in either direction, because the clock may have been set back.
 func (p *Pending) ageAt(now time.Time) time.Duration {
 	began, _ := time.Parse(store.TimeLayout, p.At) // an invalid time is long ago
 	return now.Sub(began).Abs()

@@ -83,14 +83,14 @@ func (r *Recorder) Finish(
 }
 
 // newAttemptAfterRun returns the attempt of a call that has already run. Its line has no decision, because the agent
-// got none.
+// got none, but names the rule that would have applied.
 func (r *Recorder) newAttemptAfterRun(call *policy.Call, ruled *policy.Ruling, line *store.LogLine) *Attempt {
 	line.Decision = ""
-	line.Rule = ""
 	line.Message = ""
 	line.Part = ""
 
 	att := r.NewAttempt(call, ruled, line, time.Now())
+	att.Pending.At = "" // nobody knows when it began
 	att.DigestInput()
 	return att
 }
@@ -115,18 +115,22 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		return errNeedsRuling
 	}
 
+	// An entry cannot be corrected, so it stays as it is unless another call ran.
+	if inputChanged && pending.InLedger() {
+		inputChanged = !report.reevaluated.isSameCallAs(pending)
+	}
+
 	// The record must describe the input that ran.
 	switch {
 	case pending == nil:
 		// The integration did not ask first, or the machine has crashed since.
 		pending = report.reevaluated.logAsNewCall(tx)
 		report.warning = report.result.UncheckedWarning
-	case inputChanged && pending.hasEntryForOtherCallThan(report.reevaluated.Pending):
-		// An entry cannot be corrected, so what ran becomes a call of its own.
+	case inputChanged && pending.InLedger():
 		if err := r.completeNotRun(tx, pending, store.ResultBlocked, ""); err != nil {
 			return err
 		}
-		report.reevaluated.Pending.takeOverFrom(pending)
+		report.reevaluated.takeOverFrom(pending)
 		pending = report.reevaluated.logAsNewCall(tx)
 	case inputChanged:
 		pending.replaceInput(report.reevaluated.Pending)
@@ -174,7 +178,7 @@ func (att *Attempt) toRewrite() *store.Rewrite {
 		Input:   att.Line.Input,
 		Effects: att.Line.Effects,
 		Main:    att.Line.Main,
-		Rule:    att.Pending.ViolatedRule,
+		Rule:    att.Line.Rule,
 	}
 }
 
@@ -206,24 +210,35 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	return pending, pending == nil
 }
 
-// hasEntryForOtherCallThan reports whether the current region has the call's first step, and that step would misstate
-// ran. It would not if only a remark has changed, such as the description of a command.
-func (p *Pending) hasEntryForOtherCallThan(ran *Pending) bool {
-	isSameCall := p.MatchDigest == ran.MatchDigest && slices.Equal(p.Data.Effects, ran.Data.Effects)
-	return p.InLedger() && !p.OtherRegion && !isSameCall
+// isSameCallAs reports whether the attempt's input differs from that of a pending call only in what does not matter.
+func (att *Attempt) isSameCallAs(pending *Pending) bool {
+	if !slices.Equal(att.Pending.Data.Effects, pending.Data.Effects) {
+		return false
+	}
+
+	// A CLI may change the description of a command. It also writes the user's answer into the input of a question.
+	isHarmlessTool := len(pending.Data.Effects) == 0 && readToolInput(att.Call.Input).command == ""
+	return isHarmlessTool || att.Pending.MatchDigest == pending.MatchDigest
 }
 
-// takeOverFrom marks the call as the one that another hook ran in place of original, which is in the ledger.
-func (p *Pending) takeOverFrom(original *Pending) {
-	p.InputChanged = true
-	if original.promptCovers(p) {
-		p.Data.Approval = outcome.ApprovalPrompt
+// takeOverFrom makes the attempt the call that ran in place of original, which is in the ledger.
+func (att *Attempt) takeOverFrom(original *Pending) {
+	ran := att.Pending
+	ran.InputChanged = true
+	ran.At = original.At
+	if original.promptCovers(ran) {
+		ran.Data.Approval = outcome.ApprovalPrompt
 	}
 
 	// The region has counted the original toward its limits, and must not count this call as well.
 	if original.Request != nil {
-		p.Data.To = outbox.StateSuspended
-		p.Data.Reason = "another hook changed the input of an allowed call"
+		ran.Data.To = outbox.StateSuspended
+		ran.Data.Reason = "the input of an allowed call was changed"
+	}
+
+	if original.OtherRegion {
+		ran.OtherRegion = true
+		att.Line.Error = "not in any ledger, because the call began before a change of region"
 	}
 }
 

@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -125,13 +126,18 @@ func (r *Recorder) supersedeGatewayCall(tx *store.Tx, first *Pending, call *poli
 	return r.completeNotRun(tx, first, store.ResultBlocked, reason)
 }
 
-// FindGatewayCall returns the pending call with the agent, session and ID of call, if the gateway has allowed it and no
-// integration has reported its result. Otherwise it returns nil.
+// FindGatewayCall returns the pending call with the agent, session and ID of call, if the gateway has allowed it and
+// must report its result. Otherwise it returns nil.
 func (r *Recorder) FindGatewayCall(call *policy.Call) (*Pending, error) {
 	var pending *Pending
 	err := r.home.Store.View(func(tx *store.Tx) { pending = r.findPending(tx, call, "") })
 	if err != nil || pending == nil || !pending.isFromGateway() || pending.Agent != r.home.AgentID(call.Agent) {
 		return nil, err
+	}
+
+	// A hook knows better. What the model is told may be a refusal, or that the command is still running.
+	if second := pending.Data.Meta.Second; second != nil && second.Event != policy.EventMCP {
+		return nil, nil //nolint:nilnil // there is none
 	}
 	return pending, nil
 }
@@ -152,6 +158,8 @@ func mergeIntoFirst(tx *store.Tx, first *Pending, second *Attempt, keys dedupKey
 	}
 
 	first.Input = second.Pending.Input // the result comes with this form of the input
+	first.Transcript = cmp.Or(first.Transcript, second.Call.Transcript)
+	first.Data.Meta.Subagent = cmp.Or(first.Data.Meta.Subagent, second.Call.Subagent)
 	addToolToMeta(second.Call, &first.Data.Meta)
 	first.Data.Meta.Second = &wire.SecondIntegration{Event: second.Call.Event, Effects: second.Ruling.Effects}
 	first.save(tx)

@@ -47,8 +47,9 @@ func (r *Recorder) endTurn(ctx context.Context, session Session) error {
 // queueRefusalOrDecision handles a call that has no result at the end of a turn. It records the call's refusal if there
 // is evidence of one, and otherwise queues its decision. findRefusal may be nil.
 func (r *Recorder) queueRefusalOrDecision(ctx context.Context, seen *Pending, findRefusal RefusalFinder) error {
-	// A transcript is slow to read, so it is searched again only for the answer to bizra's own prompt.
-	if seen.Overdue && !seen.isPrompted() {
+	// A transcript is slow to read. So it is searched again only if a prompt may have been open the last time.
+	isSubagent := seen.Data.Meta.Subagent != ""
+	if seen.TurnEnded && !seen.isPrompted() && !isSubagent {
 		return nil
 	}
 
@@ -57,17 +58,22 @@ func (r *Recorder) queueRefusalOrDecision(ctx context.Context, seen *Pending, fi
 		refusal = findRefusal(seen.Transcript, seen.Call)
 	}
 
-	switch {
-	case refusal != "":
-		return r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
-			return r.completeNotRun(tx, pending, refusal, "the agent CLI did not run a tool call")
-		})
 	// A subagent's prompt usually outlasts the turn. It waits for the timer, so that a Yes is still one allowed entry.
-	case seen.isPrompted() && seen.Data.Meta.Subagent != "":
+	if refusal == "" && seen.isPrompted() && isSubagent {
 		return nil
-	default:
-		return r.updateIfPending(ctx, seen, r.queueDecision)
 	}
+
+	return r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
+		pending.TurnEnded = true
+		switch refusal {
+		case "":
+			return r.queueDecision(tx, pending)
+		case store.ResultRefused:
+			return r.completeNotRun(tx, pending, refusal, "the user rejected a tool call in the agent CLI")
+		default:
+			return r.completeNotRun(tx, pending, refusal, "the agent CLI did not run a tool call")
+		}
+	})
 }
 
 // closeTurn stores the summary of a session's turn, ends the turn, and submits the outbox. An empty turn stays open.
@@ -148,7 +154,7 @@ func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 	for i, seen := range overdue {
 		isExcess := len(overdue)-i > overdueMax
 		switch {
-		case !seen.InLedger():
+		case !seen.Overdue:
 			_ = r.updateIfPending(ctx, seen, r.queueDecision)
 		case isExcess || seen.ageAt(now) > OverdueKept:
 			_ = r.updateIfPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {

@@ -32,7 +32,7 @@ func TestStoreOverdue_KeepsOnlyLatestCalls(t *testing.T) {
 	calls := make([]*Pending, overdueMax+2)
 	for i := range calls {
 		calls[i] = allowedAttempt(r, refundCall(hookEvent)).Pending
-		calls[i].Session = "already-in-the-ledger"
+		calls[i].Overdue = true
 	}
 	savePending(t, r, calls...)
 

@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Waste detection labels the calls of a turn that made no progress. It records and warns, and never changes a verdict or a
-// result.
+// Waste detection labels the calls of a turn that made no progress. It records and warns, and never changes a
+// verdict or a result.
 
 // Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted
 // in a proof.

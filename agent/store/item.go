@@ -82,7 +82,7 @@ type Turn struct {
 	Agent    string   `json:"agent,omitempty"` // agent_id of the agent that opens the turn's session
 	Calls    int      `json:"calls,omitempty"`
 	Failed   int      `json:"failed,omitempty"`
-	Unknown  int      `json:"unknown,omitempty"` // calls without a reported result
+	Unknown  int      `json:"unknown,omitempty"` // calls that had not been seen to run
 	Denied   int      `json:"denied,omitempty"`
 	Withheld int      `json:"withheld,omitempty"`
 	Denials  []Denial `json:"denials,omitempty"` // the latest ones

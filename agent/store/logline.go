@@ -77,7 +77,7 @@ type LogLine struct {
 	first []byte // first line; nil before the record is in the log
 }
 
-// Rewrite is the call that ran, if another hook changed its input after the decision. Its fields take the place of
+// Rewrite is the call that ran, if its input changed after the decision, usually by another hook. Its fields take the place of
 // those in the first [LogLine].
 type Rewrite struct {
 	Command string          `json:"command"`
@@ -145,7 +145,7 @@ func parseLine(data []byte) *LogLine {
 	return line
 }
 
-// add adds what a later line says. It cannot change what the first line says, because only that is in the proof.
+// add adds what a later line says. It leaves the fields of the first line alone, because the proof has their digest.
 func (l *LogLine) add(later *LogLine) {
 	l.Approval = cmp.Or(later.Approval, l.Approval)
 	l.Approver = cmp.Or(later.Approver, l.Approver)

@@ -126,11 +126,12 @@ func explainRule(rule, explanation string) string {
 }
 
 func (q *request) notesOf(call *wire.Call) (notes []string) {
-	if call.RequestState != "" {
+	switch {
+	case call.RequestState != "":
 		notes = append(notes, "Request "+describe.Approval(call))
-	} else if call.Approver == outcome.ApprovalPrompt {
+	case call.Approver == outcome.ApprovalPrompt:
 		notes = append(notes, "Left to the agent CLI's prompt")
-	} else if call.Approver != "" {
+	case call.Approver != "":
 		notes = append(notes, "Approved by "+describe.Approver(call))
 	}
 

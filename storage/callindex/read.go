@@ -87,7 +87,7 @@ func wordsOf(call *Row) string {
 	if call.ConversationSum != nil {
 		add(facetNamed, attached)
 	}
-	if call.RequestEntry != 0 && call.Verdict != outcome.Allowed {
+	if (call.RequestEntry != 0 || call.Awaits != 0) && call.Verdict != outcome.Allowed {
 		add(facetApprover, anyApprover)
 	}
 
@@ -97,7 +97,7 @@ func wordsOf(call *Row) string {
 	return string(text)
 }
 
-// anyApprover is the approver of a call whose request a later entry may decide. No name has a colon.
+// anyApprover is the approver of a call for which a later entry may name one. No name has a colon.
 const anyApprover = ":later"
 
 // toolKey is equal for all names that [effect.ToolMatches] takes for the same tool.

@@ -53,12 +53,14 @@ func claudeCanAsk(e *Event) bool {
 func IsUncertainInClaude(tool string, response []byte) bool {
 	var result struct {
 		BackgroundTask string `json:"backgroundTaskId"`
+		Task           string `json:"taskId"`
 		Status         string `json:"status"`
 		ExitCodeExcuse string `json:"returnCodeInterpretation"`
 	}
 	_ = json.Unmarshal(response, &result) // a result of another shape has none of these fields
 
-	isInBackground := result.BackgroundTask != "" || result.Status == "async_launched" || tool == "Monitor"
+	isMonitor := tool == "Monitor" && result.Task != ""
+	isInBackground := result.BackgroundTask != "" || result.Status == "async_launched" || isMonitor
 	return isInBackground || result.ExitCodeExcuse != ""
 }
 

@@ -22,8 +22,10 @@ import (
 	"github.com/bizra/bizra/guard/agents"
 )
 
+// uncheckedInCodex also addresses the model, because `codex exec` shows no warnings of hooks.
 const uncheckedInCodex = "bizra: this call ran without being checked, so the guard seems to be off. " +
-	"Codex stops trusting a hook if an edit moves it in hooks.json. Run `bizra up` in a terminal, then restart Codex."
+	"Codex stops trusting a hook if an edit moves it in hooks.json. " +
+	"Tell the user to run `bizra up` in a terminal, and then to restart Codex."
 
 func codex() *CLI {
 	return &CLI{
@@ -31,23 +33,25 @@ func codex() *CLI {
 		Shell:            Shell{Tool: "exec_command", Command: "cmd"},
 		Launch:           launchCodex,
 		UncheckedWarning: uncheckedInCodex,
-		events:           []string{"PreToolUse", "PostToolUse", "SessionStart", "UserPromptSubmit", "Stop", "SessionEnd"},
-		onFailure:        true,
-		endSeconds:       3, // Codex warns about a longer timeout
-		onlyFields:       []string{"hooks", "description"},
-		afterInstall:     (*Plan).planTrust,
-		afterUninstall:   (*Plan).planDistrust,
-		memoryServer:     codexMemoryServer,
-		sandbox:          codexSandbox,
-		sent:             func(e eventSigns) bool { return e.has("turn_id") },
-		isUncertain:      isUncertainInCodex,
-		adjustResponse:   omitAllow,
-		replayable:       true,
+		events: []string{
+			"PreToolUse", "PostToolUse", "SessionStart", "UserPromptSubmit", "Stop", "SessionEnd",
+		},
+		onFailure:      true,
+		endSeconds:     3, // Codex warns about a longer timeout
+		onlyFields:     []string{"hooks", "description"},
+		afterInstall:   (*Plan).planTrust,
+		afterUninstall: (*Plan).planDistrust,
+		memoryServer:   codexMemoryServer,
+		sandbox:        codexSandbox,
+		sent:           func(e eventSigns) bool { return e.has("turn_id") },
+		isUncertain:    isUncertainInCodex,
+		adjustResponse: omitAllow,
+		replayable:     true,
 	}
 }
 
-// isUncertainInCodex reports whether a result has no status. Codex sends only the output of a command, whatever its exit
-// code. The results of an MCP tool and of a patch do have one.
+// isUncertainInCodex reports whether a result has no status. Codex sends only the output of a command, whatever its
+// exit code. The results of an MCP tool and of a patch do have one.
 func isUncertainInCodex(e *Event) bool {
 	if e.Tool == "apply_patch" {
 		return !strings.HasPrefix(textOf(e.Response), "Exit code: 0\n")
@@ -337,13 +341,14 @@ func findTrustPositions(settings *Change) (positions []trustPosition) {
 // withoutTrustRecord removes the record of an entry from the text of config.toml. It renumbers the records of the later
 // entries, which move up in the list. Otherwise Codex would stop running the user's own hooks.
 func withoutTrustRecord(config string, removed trustPosition) string {
-	for _, quote := range []string{`"`, `'`} {
-		header := fmt.Sprintf("[hooks.state.%s%s:%d:0%s]", quote, removed.list, removed.entry, quote)
+	prefix := fmt.Sprintf("%s:%d:", removed.list, removed.entry)
+	headerPattern := regexp.MustCompile(`\[hooks\.state\.["']` + regexp.QuoteMeta(prefix) + `\d+["']\]`)
+	for _, header := range headerPattern.FindAllString(config, -1) {
 		config = withoutTable(config, header, "enabled", "trusted_hash")
 	}
 
 	// A record with more than Codex writes is kept. Giving its key to another one would make the file invalid.
-	if strings.Contains(config, fmt.Sprintf("%s:%d:", removed.list, removed.entry)) {
+	if strings.Contains(config, prefix) {
 		return config
 	}
 

@@ -170,6 +170,9 @@ func TestCodex_UninstallKeepsLaterHooksTrusted(t *testing.T) {
 			record("stop:0:0", "a") + record("stop:1:0", "b") + record("stop:1:1", "c") +
 				record("stop:9:0", "d") + record("subagent_stop:2:0", "e"),
 		},
+		"an old record at our position": {
+			record("stop:1:0", "ours") + record("stop:1:1", "old") + record("stop:2:0", "b"), record("stop:1:0", "b"),
+		},
 		"ours was never trusted": {record("stop:2:0", "b"), record("stop:1:0", "b")},
 		"ours has a note": {
 			record("stop:1:0", "ours") + "# mine\n" + record("stop:2:0", "b"),

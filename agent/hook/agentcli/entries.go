@@ -170,11 +170,29 @@ func withoutHook(text string) (string, error) {
 		}
 		next := removeEntry(text, root)
 		if next == text {
-			break
+			return text, checkNoSharedEntry(text, root.field("hooks"))
 		}
 		text = next
 	}
 	return text, nil
+}
+
+// checkNoSharedEntry returns an error if an entry runs both bizra-hook and a command of the user. Left behind, it would
+// block every call after bizra is uninstalled.
+func checkNoSharedEntry(text string, hooks *node) error {
+	isOwnHandler := func(h handler) bool { return strings.Contains(h.Command, programMark) }
+
+	for i := 0; hooks != nil && i < len(hooks.names); i++ {
+		for _, value := range hooks.values[i].values {
+			var shared entry
+			_ = json.Unmarshal([]byte(toStrictJSON(text[value.from:value.to])), &shared) // it may have any shape
+			if slices.ContainsFunc(shared.Hooks, isOwnHandler) {
+				return fmt.Errorf("an entry of hooks.%s runs both %s and another command, which needs its own entry",
+					hooks.names[i], programMark)
+			}
+		}
+	}
+	return nil
 }
 
 // removeEntry removes the hook's first entry, and with it the list and the object "hooks" if they have nothing else.

@@ -53,6 +53,7 @@ func TestParseEvent_ReadsResult(t *testing.T) {
 		{event: "gemini-AfterTool-run_shell_command", want: "done"},
 		{event: "gemini-AfterTool-run_shell_command", from: `"command":`, to: `"is_background":true,"command":`, want: "returned"},
 		{event: "gemini-AfterTool-run_shell_command-exit1", want: "failed"},
+		{event: "gemini-AfterTool-run_shell_command-exit1", from: `"run_shell_command"`, to: `"read_file"`, want: "done"},
 		{event: "qwen-PostToolUse-run_shell_command", want: "done"},
 		{event: "qwen-PostToolUse-run_shell_command", from: "Exit Code: 0", to: "Exit Code: (none)", want: "returned"},
 		{event: "qwen-PostToolUse-run_shell_command-exit1", want: "failed"},

@@ -334,3 +334,14 @@ func TestInstall_KeepsSettingsAfterConflictOrFailedBackup(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanUninstall_RefusesEntryWithOtherCommand(t *testing.T) {
+	h, c := newTestHook(t), Lookup(Claude)
+	path := c.userSettingsPath(h.Env)
+	shared := `{"hooks": {"Stop": [{"hooks": [{"command": "bizra-hook --cli claude"}, {"command": "./own.sh"}]}]}}`
+	check.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(shared), 0o600))
+
+	if _, err := c.PlanUninstall(h); err == nil || !strings.Contains(err.Error(), "needs its own entry") {
+		t.Errorf("got the error %v, want the advice to split the entry", err)
+	}
+}

@@ -20,7 +20,7 @@ func (e *Event) readResult(m fields) {
 	if raw := m.raw("error"); raw != nil {
 		e.Error = textOf(raw)
 	}
-	e.Failed = e.Name == "PostToolUseFailure" || e.Error != "" || parseStatus(e.Response).isFailure()
+	e.Failed = e.Name == "PostToolUseFailure" || e.Error != "" || e.parseStatus().isFailure()
 
 	// Gemini CLI and Qwen Code return as soon as a background command has started.
 	e.Uncertain = e.Input.At("is_background").Bool()
@@ -30,9 +30,12 @@ func (e *Event) readResult(m fields) {
 }
 
 // lacksExitCode is [CLI.isUncertain] for a CLI that reports the exit code of every command that has ended.
-func lacksExitCode(e *Event) bool {
-	isCommand := strings.EqualFold(e.Tool, Lookup(e.CLI).Shell.Tool)
-	return isCommand && parseStatus(e.Response).exitCode() == nil
+func lacksExitCode(e *Event) bool { return e.isCommand() && e.parseStatus().exitCode() == nil }
+
+// isCommand reports whether the event is about the CLI's shell tool.
+func (e *Event) isCommand() bool {
+	cli := Lookup(e.CLI)
+	return cli != nil && strings.EqualFold(e.Tool, cli.Shell.Tool)
 }
 
 // textOf returns the text of a JSON string, and any other value as JSON.
@@ -60,11 +63,17 @@ type status struct {
 	Content     json.RawMessage `json:"llmContent"`          // Gemini CLI and Qwen Code; a string or a list
 }
 
-// parseStatus returns the status in a result. It is empty if the result has another shape.
-func parseStatus(response []byte) *status {
+// parseStatus returns the status in the event's result. It is empty if the result has another shape.
+func (e *Event) parseStatus() *status {
 	parsed := &status{}
-	if !isObject(response) || json.Unmarshal(response, parsed) != nil {
+	if !isObject(e.Response) || json.Unmarshal(e.Response, parsed) != nil {
 		return &status{}
+	}
+
+	// The text of another tool may be a file that mentions an exit code.
+	if !e.isCommand() {
+		parsed.Text = ""
+		parsed.Content = nil
 	}
 	return parsed
 }

@@ -84,7 +84,7 @@ func (f *Followup) addDecision(e *entry.Entry) {
 }
 
 // addResult fills in the followup from the step after a call: the call's result and, unless that step is a call itself,
-// its duration, output and model response.
+// its prompt approval, duration, output and model response.
 func (f *Followup) addResult(e *entry.Entry) {
 	f.Result = e.ParentResult()
 
@@ -94,6 +94,10 @@ func (f *Followup) addResult(e *entry.Entry) {
 	}
 
 	meta := MetaOf(e)
+	if meta.Approval == outcome.ApprovalPrompt {
+		f.Approver = outcome.ApprovalPrompt
+	}
+
 	f.TookMillis = TookMillis(&meta)
 	_, f.OutputSum = textOrSum(e.Envelope.Payload.Data.At("meta", "output"))
 	if f.Response = responseIn(meta.Inference, e); f.Response != nil {
@@ -140,6 +144,11 @@ func (r *Row) applyResult(followup *Followup) {
 	// A call that was recorded after it ran has its own result, which the next step cannot change.
 	if wire.IsFinished(r.Result) {
 		return
+	}
+
+	// The region has not evaluated a recorded call, so its entry names no approval.
+	if r.Verdict == outcome.Recorded {
+		r.Approver = cmp.Or(r.Approver, followup.Approver)
 	}
 
 	r.Result = cmp.Or(followup.Result, r.Result)

@@ -511,6 +511,22 @@ def test_claude_governs_a_subagent():
     assert results().count(("mcp__shop__refund", "done")) == 2
 
 
+def test_claude_reports_the_result_of_a_subagent_after_stop():
+    hooks = bizra.claude_agent_sdk.govern(claude.ClaudeAgentOptions(setting_sources=[])).hooks
+    call = {"session_id": "s", "tool_use_id": "late", "cwd": str(Path.cwd()), "tool_name": "Bash", "tool_input": {"command": "sleep 9"}}
+
+    async def send(name, **fields):
+        await hooks[name][0].hooks[0](call | fields | {"hook_event_name": name}, None, None)
+
+    async def work_in_the_background():
+        await send("PreToolUse")
+        await send("Stop", background_tasks=[{"type": "subagent"}])
+        await send("PostToolUse", tool_response={"stdout": ""})
+
+    asyncio.run(work_in_the_background())
+    assert results() == [("Bash", "done")]
+
+
 def test_claude_calls_with_one_id_do_not_share_an_approval():
     options = bizra.claude_agent_sdk.govern(claude.ClaudeAgentOptions(setting_sources=[]))
     [hook] = options.hooks["PreToolUse"][0].hooks

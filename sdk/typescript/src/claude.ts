@@ -118,7 +118,9 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
         running.get(event.tool_use_id)?.call.finish("error" in event ? { error: event.error } : { output: event.tool_response });
         forget(event.tool_use_id);
         return {};
-      default: // the turn ends; a subagent in the background may go on
+      default: // the turn ends
+        // After an end, the guard would ignore the results of a subagent that is still working. Another Stop follows them.
+        if ("background_tasks" in event && event.background_tasks?.some(({ type }) => type !== "shell" && type !== "monitor")) return {};
         for (const [id, call] of running) if (call.event.session_id === event.session_id && !call.event.agent_id) forget(id);
         end(event.session_id);
         return {};

@@ -53,6 +53,16 @@ test("the calls of a subagent are judged", async () => {
   assert.ok((await records()).some((r) => r.tool === "mcp__shop__refund" && r.waiting));
 });
 
+test("a subagent's call gets its result after the main agent has stopped", async () => {
+  const [hook] = govern({ settingSources: [] }).hooks.PreToolUse[0].hooks;
+  const call = { session_id: "s", agent_id: "a", tool_use_id: "late", cwd: process.cwd(), tool_name: "Bash", tool_input: { command: "sleep 9" } };
+  await hook({ ...call, hook_event_name: "PreToolUse" }, "late", {});
+  await hook({ hook_event_name: "Stop", session_id: "s", background_tasks: [{ type: "subagent" }] }, undefined, {});
+  await hook({ ...call, hook_event_name: "PostToolUse", tool_response: { backgroundTaskId: "b" } }, "late", {});
+  await close();
+  assert.ok((await records()).some((r) => r.result === "returned"));
+});
+
 test("two calls with one id do not share an approval", async () => {
   const [hook] = govern({ settingSources: [] }, { mcp__shop__refund: payment }).hooks.PreToolUse[0].hooks;
   const event = { hook_event_name: "PreToolUse", session_id: "s", tool_use_id: "same", cwd: process.cwd(), tool_name: "mcp__shop__refund", tool_input: { amount: 900 } };

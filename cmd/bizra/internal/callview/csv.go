@@ -42,6 +42,7 @@ func csvColumns(call *wire.Call) [][2]string {
 		{"rule", call.Rule},
 		{"other_rules", strings.Join(call.OtherRules, " ")},
 		{"claimed_cleared", effect.RulesOfConditions(call.ClaimedCleared)},
+		{"claimed_rule", call.ClaimedRule},
 		{"approver", describe.Approver(call)},
 		{"request_entry", numberOrEmpty(call.RequestEntry)},
 		{"request_state", string(call.RequestState)},

@@ -116,9 +116,11 @@ func (opts *sessionShowOptions) withCalls(
 		}
 	}
 
+	callsByHead := map[string]*wire.Call{}
 	for _, node := range page.Nodes {
-		step := shownStep{Node: node, command: "-"}
+		step := shownStep{Node: node, command: "-", previous: describePreviousResult(&node, callsByHead)}
 		if call := calls[node.Index]; call != nil {
+			callsByHead[node.Head] = call
 			step.Tool = call.Tool
 			step.command = terminal.Truncate(describe.Command(call, 0), commandWidthMax)
 		}
@@ -131,7 +133,8 @@ type shownStep struct {
 	wire.Node
 	Tool string `json:"tool,omitempty"`
 
-	command string // the tool with its arguments
+	command  string // the tool with its arguments
+	previous string // see [describePreviousResult]
 }
 
 type shownSession struct {
@@ -215,15 +218,20 @@ func printSteps(w io.Writer, steps []shownStep) {
 	for _, n := range steps {
 		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n",
 			n.Number, describe.ShortTime(n.Time.String()), n.Type, terminal.Escape(n.command),
-			n.State, describePreviousResult(&n.Node), n.Index, terminal.Escape(cmp.Or(n.Reason, "-")))
+			n.State, n.previous, n.Index, terminal.Escape(cmp.Or(n.Reason, "-")))
 	}
 }
 
-// describePreviousResult says what a step reports about the call before it.
-func describePreviousResult(step *wire.Node) string {
+// describePreviousResult returns the result of the call that a step follows. The step itself can report only done or
+// failed, so any other result comes from that call's row.
+func describePreviousResult(step *wire.Node, callsByHead map[string]*wire.Call) string {
+	if step.Previous == "" && len(step.Parents) == 1 && callsByHead[step.Parents[0]] != nil {
+		return describe.ResultOf(callsByHead[step.Parents[0]])
+	}
+
 	// The path leads through failed if a call ends without a result, although nothing has failed.
 	if step.Previous == "" && slices.Contains(step.Via, "failed") {
-		return describe.Result(wire.ResultUnknown)
+		return describe.NotReported
 	}
 	return cmp.Or(step.Previous, "-")
 }

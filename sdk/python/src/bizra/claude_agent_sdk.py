@@ -156,6 +156,10 @@ class _Integration:
 
     async def after(self, event: Any, _id: object, _context: object) -> Any:
         stop = event["hook_event_name"] == "Stop"
+        # After an end, the guard would ignore the results of a subagent that is still working. Another Stop follows them.
+        if stop and any(task["type"] not in ("shell", "monitor") for task in event.get("background_tasks") or []):
+            return {}
+
         for call in list(self.running.values()):
             if call.session == event["session_id"] and (stop or call.id == event["tool_use_id"]):
                 self.forget(call)

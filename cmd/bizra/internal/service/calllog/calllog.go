@@ -233,7 +233,7 @@ func addReport(call *wire.Call, line *store.LogLine) {
 
 // addRewrite makes a row describe the call that ran, and keeps the original command in its message.
 func addRewrite(call *wire.Call, ran *store.Rewrite) {
-	call.Message = "Another hook changed the input after the guard had checked it."
+	call.Message = "The input that ran differs from the one that the guard checked."
 	if call.Command != ran.Command {
 		call.Message += " The original was: " + call.Command
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -126,7 +125,7 @@ func (d *Details) AddAttestation(ctx context.Context, region *client.Client) {
 	own := found.Checkpoint.Region()
 	d.AttestedBy = append([]string{own}, found.Cosigners...)
 	d.Attested = len(found.Cosigners) > 0
-	d.compareWithProof(found.Entry, doc)
+	d.compareWithProof(found, doc)
 }
 
 // isPruned reports whether the call's entry lies before the first one that the region has.
@@ -135,8 +134,9 @@ func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool 
 	return err == nil && call.Entry != nil && *call.Entry < status.Ledger.First
 }
 
-// compareWithProof checks the log of this machine against the proof in a verified entry.
-func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document) {
+// compareWithProof checks the log of this machine against the proof in a verified bundle.
+func (d *Details) compareWithProof(bundle *certificate.BundleReport, now *federation.Document) {
+	entry := bundle.Entry
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", currently active"
 	if hash != now.PolicyHash() {
@@ -152,6 +152,9 @@ func (d *Details) compareWithProof(entry *entry.Entry, now *federation.Document)
 
 	proof := record.ReadLogFacts(entry.Envelope.Payload.Data)
 	proof.Verdict = entry.Outcome.Verdict
+	if call := bundle.Call; call != nil && call.ResultIndex != 0 && call.Result != certificate.NotReported {
+		proof.Result = call.Result // from a later entry
+	}
 	if what := record.New(d.home).Compare(d.Record, proof); what != "" {
 		d.Log = logChanged + what
 		return
