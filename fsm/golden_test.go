@@ -383,8 +383,8 @@ func (g *goldenLog) addEffects(d map[string]any) {
 	}
 }
 
-// flood makes an agent exceed its limit of denials in a minute. Its false prompt approvals then open its breaker, unless it is
-// attended.
+// flood makes an agent exceed its limit of denials in a minute. Its false prompt approvals then open its
+// breaker, unless it is attended.
 func (g *goldenLog) flood() {
 	a := pick(g, g.agents[:2])
 	a.NowMillis = g.r.Now

@@ -23,7 +23,7 @@ type Result struct {
 	// contains a reported injection pattern. It may be nil.
 	Warn func(text string)
 
-	UncheckedWarning string // is passed to Warn if [Governor.Before] has never seen the call
+	UncheckedWarning string // goes to Warn if [Governor.Before] has never seen the call
 
 	Unread bool // the agent has read more than Output, which the integration could not pass on
 }

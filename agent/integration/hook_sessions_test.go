@@ -91,8 +91,8 @@ func TestHook_WarnsIfCodexSkipsGuard(t *testing.T) {
 	}
 }
 
-// loadSession returns the events of a recorded session. It puts the lines that were kept of the session's transcripts
-// where the events name them.
+// loadSession returns the events of a recorded session. It copies the session's transcripts, of which only the
+// refusals are kept, to a temporary directory, and points the events at them.
 func loadSession(t *testing.T, name string) string {
 	t.Helper()
 	prefix := filepath.Join("testdata", "sessions", name)

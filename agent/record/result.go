@@ -21,7 +21,7 @@ type Result struct {
 	NotRun    bool   // the application stopped the call
 	Output    []byte // what the tool returned, or its error; usually JSON
 
-	UncheckedWarning string // is returned if the guard has never seen the call
+	UncheckedWarning string // [Recorder.Finish] returns it if the guard has never seen the call
 }
 
 // name returns the value of [store.LogLine.Result] for a call that ran.
@@ -115,7 +115,8 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		return errNeedsRuling
 	}
 
-	// An entry cannot be corrected, so it stays as it is unless another call ran.
+	// An entry cannot be corrected. If another call ran in its place, that gets its own entry, and otherwise the change
+	// is ignored.
 	if inputChanged && pending.InLedger() {
 		inputChanged = !report.reevaluated.isSameCallAs(pending)
 	}
@@ -210,7 +211,7 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 	return pending, pending == nil
 }
 
-// isSameCallAs reports whether the attempt's input differs from that of a pending call only in what does not matter.
+// isSameCallAs reports whether the attempt does the same as a pending call, although their inputs differ.
 func (att *Attempt) isSameCallAs(pending *Pending) bool {
 	if !slices.Equal(att.Pending.Data.Effects, pending.Data.Effects) {
 		return false

@@ -146,6 +146,9 @@ func fillSample(ctx context.Context, x *callindex.Index, end time.Time) error {
 				TookMillis: random.Int64N(9000),
 				Attested:   true,
 			}}}
+			if c.agent == "codex" {
+				r.Result = wire.ResultReturned
+			}
 			if c.verdict != "" {
 				r.Verdict, r.Rule, r.Result, r.TookMillis, r.Message = c.verdict, c.rule, "", 0, messageOf(c.rule)
 			}

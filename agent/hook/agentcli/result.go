@@ -80,12 +80,17 @@ func (e *Event) parseStatus() *status {
 
 func (s *status) isFailure() bool {
 	hasError := !slices.Contains([]string{"", "null", `""`, "false"}, string(s.Error))
-	code := s.exitCode()
+	switch {
+	case hasError, s.Interrupted, s.IsError, s.IsErrorToo:
+		return true
+	case s.Success != nil && !*s.Success:
+		return true
+	case s.Type != "" && s.Type != "success":
+		return true
+	}
 
-	return hasError || s.Interrupted || s.IsError || s.IsErrorToo ||
-		(s.Success != nil && !*s.Success) ||
-		(s.Type != "" && s.Type != "success") ||
-		(code != nil && *code != 0)
+	code := s.exitCode()
+	return code != nil && *code != 0
 }
 
 // exitCode returns the exit code of a command, or nil if the result has none.
