@@ -85,6 +85,32 @@ func TestGateway_LeavesResultToHook(t *testing.T) {
 	}
 }
 
+// Claude Code tidies the input that the model wrote before it asks its hooks.
+func TestGateway_SharesRowWithHookOfTidiedCall(t *testing.T) {
+	check.E2E(t)
+
+	const limit = `{name: once, deny: {tool: Bash}, above: {limit: 1, per: day}}`
+	for _, c := range []struct{ tool, written, tidied string }{
+		{"Bash", `{"command":"cd /home/ada/shop && ./job.sh"}`, `{"command":"./job.sh"}`},
+		{"Write", `{"file_path":"a.txt","content":"a \n"}`, `{"file_path":"/home/ada/shop/a.txt","content":"a\n"}`},
+	} {
+		node := startRegion(t, withRules(t, limit))
+		home := newManualHome(t, node.URL)
+		event := func(name, input string) string {
+			return governtest.ToolEvent(name, "s1", c.tool, "t1", `"tool_input":`+input)
+		}
+
+		atGateway := governtest.CallFromEvent(t, event("PreToolUse", c.written))
+		atGateway.PerTurn = false
+		report := passAtGateway(t, home, atGateway)
+		check.Equal(t, runAttendedHook(t, home, agentcli.Claude, event("PreToolUse", c.tidied)), "{}\n")
+		runAttendedHook(t, home, agentcli.Claude, event("PostToolUse", c.tidied))
+		report(govern.Result{})
+
+		check.Equal(t, readRows(t, home, node), []string{"allowed done"})
+	}
+}
+
 const refusalOfT1 = `{"tool_use_id":"t1","toolDenialKind":"user-rejected","toolDenialByPerson":true}` + "\n"
 
 // The guard has allowed the call and sent its decision, and then the user says No at the CLI's own prompt.
@@ -110,21 +136,35 @@ func TestEnd_FindsRefusalOfOverdueCall(t *testing.T) {
 	}
 }
 
-// Claude Code writes the user's answer into the input of its question.
+// Claude Code writes the user's answer into the input of its question. Any other tool with a new input is a new call,
+// even if it has no effects.
 func TestLateResult_AnsweredQuestionIsSameCall(t *testing.T) {
-	region := newMemoryRegion(t)
-	home := governtest.NewHome(t, region.url)
-	send := func(name, input string) {
-		event := governtest.ToolEvent(name, "s1", "AskUserQuestion", "t1", `"tool_input":`+input)
-		runAttendedHook(t, home, agentcli.Claude, event)
+	for _, c := range []struct {
+		tool, before, after string
+		want                []string
+	}{
+		{
+			"AskUserQuestion", `{"questions":["Which?"]}`, `{"questions":["Which?"],"answers":{"Which?":"This"}}`,
+			[]string{"AskUserQuestion: allowed, done"},
+		},
+		{
+			"WebFetch", `{"url":"https://a.example"}`, `{"url":"https://b.example"}`,
+			[]string{"WebFetch: allowed, blocked", "WebFetch: allowed, done"},
+		},
+	} {
+		region := newMemoryRegion(t)
+		home := governtest.NewHome(t, region.url)
+		send := func(name, input string) {
+			runAttendedHook(t, home, agentcli.Claude, governtest.ToolEvent(name, "s1", c.tool, "t1", `"tool_input":`+input))
+		}
+
+		send("PreToolUse", c.before)
+		passTenMinutes(t, home)
+		send("PostToolUse", c.after)
+		governtest.Flush(t, home)
+
+		check.Equal(t, describeRecords(t, home, region), c.want)
 	}
-
-	send("PreToolUse", `{"questions":[{"question":"Which?"}]}`)
-	passTenMinutes(t, home)
-	send("PostToolUse", `{"questions":[{"question":"Which?"}],"answers":{"Which?":"This"}}`)
-	governtest.Flush(t, home)
-
-	check.Equal(t, describeRecords(t, home, region), []string{"AskUserQuestion: allowed, done"})
 }
 
 // lateCall is a call whose turn ends before its result arrives.
@@ -134,14 +174,20 @@ type lateCall struct {
 	call *policy.Call
 }
 
-// finish reports the call's result with an input, and returns the rows of the ledger as "VERDICT RESULT".
-func (c *lateCall) finish(t *testing.T, input string) (rows []string) {
+// finish reports the call's result with an input, and returns [readRows].
+func (c *lateCall) finish(t *testing.T, input string) []string {
 	t.Helper()
 	c.call.Input = governtest.NewCall(t, c.call.Tool, input).Input
 	check.NoError(t, c.home.After(t.Context(), c.call, govern.Result{}))
-	governtest.Flush(t, c.home)
+	return readRows(t, c.home, c.node)
+}
 
-	proofs, _ := readLedgerFrom(t, c.node, 0)
+// readRows submits a home's records, and returns the rows of the ledger as "VERDICT RESULT".
+func readRows(t *testing.T, home *governtest.Home, node *nodetest.Node) (rows []string) {
+	t.Helper()
+	governtest.Flush(t, home)
+
+	proofs, _ := readLedgerFrom(t, node, 0)
 	for _, row := range rowsOf(proofs) {
 		rows = append(rows, strings.TrimSpace(string(row.Verdict)+" "+row.Result))
 	}

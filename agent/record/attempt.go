@@ -118,7 +118,7 @@ func (att *Attempt) DigestInput() {
 	if pending.Data.Input == nil {
 		pending.Data.Input = att.privateInputDigest()
 	}
-	pending.MatchDigest = matchDigest(att.settings, call.Tool, call.Input)
+	pending.MatchDigest = matchDigest(att.settings, call.Dir, call.Tool, call.Input)
 
 	// An SDK may see the gateway's call with added defaults, and finds it by these digests.
 	if call.Event == policy.EventGateway {

@@ -44,6 +44,10 @@ func (r *Recorder) storeUnlessDuplicate(tx *store.Tx, att *Attempt, keys dedupKe
 	if att.SharedRecord != "" && (first == nil || first.Record != att.SharedRecord) {
 		return ErrOvertaken
 	}
+	if first == nil {
+		first = findGatewayCallByID(tx, att.Call)
+	}
+
 	// An allowed call shares the first integration's record, unless it already has its own step in the ledger.
 	if first != nil {
 		if decided.verdict == effect.Allow && !att.Pending.InLedger() {

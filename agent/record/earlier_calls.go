@@ -18,7 +18,7 @@ import (
 
 // earlierKey identifies a call among the earlier calls. It is equal for its repeats, and at the gateway and a hook.
 func earlierKey(active *settings.Settings, call *policy.Call) string {
-	return homefile.KeyOf(call.ID + "\x00" + matchDigest(active, call.Tool, call.Input))
+	return homefile.KeyOf(call.ID + "\x00" + matchDigest(active, call.Dir, call.Tool, call.Input))
 }
 
 // toEarlierCall returns the call as later conditions will see it, or nil if no rule reads earlier calls.

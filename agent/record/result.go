@@ -213,13 +213,14 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 
 // isSameCallAs reports whether the attempt does the same as a pending call, although their inputs differ.
 func (att *Attempt) isSameCallAs(pending *Pending) bool {
-	if !slices.Equal(att.Pending.Data.Effects, pending.Data.Effects) {
-		return false
+	// Claude Code writes the user's answer into the input of these tools.
+	if pending.Tool == "AskUserQuestion" || pending.Tool == "ExitPlanMode" {
+		return true
 	}
 
-	// A CLI may change the description of a command. It also writes the user's answer into the input of a question.
-	isHarmlessTool := len(pending.Data.Effects) == 0 && readToolInput(att.Call.Input).command == ""
-	return isHarmlessTool || att.Pending.MatchDigest == pending.MatchDigest
+	// The digest ignores the description of a command, but also its directory, which the effects may depend on.
+	ran := att.Pending
+	return ran.MatchDigest == pending.MatchDigest && slices.Equal(ran.Data.Effects, pending.Data.Effects)
 }
 
 // takeOverFrom makes the attempt the call that ran in place of original, which is in the ledger.

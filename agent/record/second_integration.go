@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -47,11 +48,28 @@ func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 			return first
 		}
 		// The gateway saw the call as the model wrote it, which may differ from what the CLI shows to its hook.
-		if first.isFromGateway() && first.MatchDigest == matchDigest(r.home.Settings, call.Tool, call.Input) {
+		if first.isFromGateway() && first.MatchDigest == matchDigest(r.home.Settings, call.Dir, call.Tool, call.Input) {
 			return first
 		}
 	}
 	return r.findGatewayCallForSDK(tx, att)
+}
+
+// findGatewayCallByID returns the gateway's pending call with the ID and the tool of a hook's call, or nil. An agent CLI
+// may tidy the input in between, for example by making a path absolute. The two are then still one call, but must not
+// share an approval.
+func findGatewayCallByID(tx *store.Tx, call *policy.Call) *Pending {
+	if !call.PerTurn || call.ID == "" {
+		return nil
+	}
+
+	for _, first := range slices.Backward(pendingWithSameKey(tx, call)) {
+		isUnclaimed := first.isFromGateway() && first.Data.Meta.Second == nil && !first.Overdue
+		if isUnclaimed && call.HasTool(first.Tool) {
+			return first
+		}
+	}
+	return nil
 }
 
 // newUnevaluatedAttempt returns just enough of an attempt for [Recorder.findFirstIntegration].
@@ -94,11 +112,12 @@ func (p *Pending) canBeJoinedBy(call *policy.Call) bool {
 }
 
 // matchDigest returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks.
-func matchDigest(active *settings.Settings, tool string, input pci.Value) string {
+func matchDigest(active *settings.Settings, dir, tool string, input pci.Value) string {
 	arguments := leaderanalysis.Arguments(input)
-	// Codex shows only the command or the patch, under other names.
+
+	// Codex shows only the command or the patch, under other names. Claude Code removes a cd to the current directory.
 	if command, isCommand := guard.Subject(tool, arguments); isCommand {
-		return active.KeyedDigest("command", command)
+		return active.KeyedDigest("command", strings.TrimPrefix(command, "cd "+dir+" && "))
 	}
 	if tool == "apply_patch" && len(arguments) == 1 {
 		return active.KeyedDigest("patch", string(homefile.Marshal(slices.Collect(maps.Values(arguments)))))
@@ -217,8 +236,10 @@ func (p *Pending) IsForOtherConversation(call *policy.Call) bool {
 // may have added defaults or renamed it.
 func (r *Recorder) MatchesModelCall(call *policy.Call, tool string, written pci.Value) bool {
 	active := r.home.Settings
-	sameCall := call.HasTool(tool) && r.matchesModelArguments(call, argumentDigests(active, written, nil))
-	return sameCall || matchDigest(active, tool, written) == matchDigest(active, call.Tool, call.Input)
+	if call.HasTool(tool) && r.matchesModelArguments(call, argumentDigests(active, written, nil)) {
+		return true
+	}
+	return matchDigest(active, call.Dir, tool, written) == matchDigest(active, call.Dir, call.Tool, call.Input)
 }
 
 // argumentsMax is the most arguments of a call that the gateway and an SDK recognize as the same.

@@ -513,7 +513,7 @@ def test_claude_governs_a_subagent():
 
 def test_claude_reports_the_result_of_a_subagent_after_stop():
     hooks = bizra.claude_agent_sdk.govern(claude.ClaudeAgentOptions(setting_sources=[])).hooks
-    call = {"session_id": "s", "tool_use_id": "late", "cwd": str(Path.cwd()), "tool_name": "Bash", "tool_input": {"command": "sleep 9"}}
+    call = {"session_id": "s", "tool_use_id": "t", "cwd": str(Path.cwd()), "tool_name": "Bash", "tool_input": {"command": "ls"}}
 
     async def send(name, **fields):
         await hooks[name][0].hooks[0](call | fields | {"hook_event_name": name}, None, None)
