@@ -55,9 +55,9 @@ func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 	return r.findGatewayCallForSDK(tx, att)
 }
 
-// findGatewayCallByID returns the gateway's pending call with the ID and the tool of a hook's call, or nil. An agent CLI
-// may tidy the input in between, for example by making a path absolute. The two are then still one call, but must not
-// share an approval.
+// findGatewayCallByID returns the gateway's pending call with the ID and the tool of a hook's call, or nil. An agent
+// CLI may tidy the input in between, for example by making a path absolute. The two are then still one call, but must
+// not share an approval.
 func findGatewayCallByID(tx *store.Tx, call *policy.Call) *Pending {
 	if !call.PerTurn || call.ID == "" {
 		return nil

@@ -77,8 +77,8 @@ type LogLine struct {
 	first []byte // first line; nil before the record is in the log
 }
 
-// Rewrite is the call that ran, if its input changed after the decision, usually by another hook. Its fields take the place of
-// those in the first [LogLine].
+// Rewrite is the call that ran, if its input changed after the decision, usually by another hook. Its fields take
+// the place of those in the first [LogLine].
 type Rewrite struct {
 	Command string          `json:"command"`
 	Input   json.RawMessage `json:"input,omitempty"`
