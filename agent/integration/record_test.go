@@ -194,6 +194,9 @@ func TestRecord_HasInputThatRan(t *testing.T) {
 	if got := summarize(readLedger(t, n)); got != "computing=done suspended" {
 		t.Errorf("after a harmful change the ledger has %s", got)
 	}
+	if row := rowsOf(readLedger(t, n))[1]; !strings.Contains(row.Message, "ran unchecked") || row.ClaimedRule == "" {
+		t.Errorf("the harmful change has the row %+v, want its rule, and that it ran unchecked", row)
+	}
 }
 
 // TestRecord_KeepsLookalikeCallsApart tries orders of events in which two calls look like one.

@@ -281,6 +281,8 @@ func describeRecordReason(meta *wire.CallMeta) string {
 		return fmt.Sprintf("The agent reports a fault: %q.", format.Truncate(meta.Fault, remarkBytesMax))
 	case meta.Verdict == wire.VerdictPrompted:
 		return "The agent reports that it left the call to its CLI's prompt."
+	case meta.InputChanged: // the original may have had an approval
+		return "The agent reports that this input ran unchecked, in place of the one that it had checked."
 	case meta.Verdict == wire.VerdictNotEnforced:
 		return "The agent reports that a rule forbids the call, but was not enforced."
 	default:
