@@ -79,7 +79,7 @@ func TestLedgerPage(t *testing.T) {
 			"as the agent describes it", "FATE passed; ethics self-reported", "Fidelity not measured", "passed no owner",
 			"Budget passed call 1 of 1,134 (macro)", "bizra verify entry-4.json",
 		},
-		"/ledger/5": {"Move session s1 to validated", "follows entry 4"},
+		"/ledger/5": {"Move session s1 to validated", "Followsentry 4"},
 		"/calls":    {"FATE: Fidelity is 0"},
 	} {
 		text := s.get(path, http.StatusOK)

@@ -236,6 +236,15 @@ func replaceVoter(t *testing.T, r *Region, at, old *Node, operator, name string)
 		t.Fatalf("replace %s with %s: exit code %d\n%s", old.Name, name, code, says)
 	}
 	n.AwaitReady()
+
+	// A removed voter leaves itself out of its own status at once, but is needed until the new leader has removed it.
+	Await(t, "wait until "+name+" no longer lists "+old.Name, func(ctx context.Context) error {
+		status, err := n.Stale().Status(ctx)
+		if err == nil && slices.ContainsFunc(status.Voters, func(v wire.VoterStatus) bool { return v.Leaving }) {
+			return fmt.Errorf("the voters are %+v", status.Voters)
+		}
+		return err
+	})
 	return n
 }
 

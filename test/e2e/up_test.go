@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -316,7 +318,16 @@ func TestUp_RejoinsAfterRevocation(t *testing.T) {
 
 	u.mustRun("up", "--team", inviteWorkstation(team, node, "ada"))
 	u.awaitHookResponse("{}")
-	u.awaitRecorded(node.Client(), 2)
+
+	// If the hook allowed a probe before it noticed the revocation, the ledger has that too, without a result.
+	Await(t, "wait until both calls are recorded", func(ctx context.Context) error {
+		found, err := node.Client().Calls("").List(ctx, wire.CallQuery{Result: wire.ResultDone})
+		if err == nil && len(found.Calls) != 2 {
+			return fmt.Errorf("the ledger has %+v", found.Calls)
+		}
+		return err
+	})
+	check.Equal(t, u.status().Refused, 0)
 }
 
 // awaitHookResponse asks about a harmless call, which never runs, until the hook's answer has a text.

@@ -359,7 +359,8 @@ func (opts *acceptOptions) promoteVoters(cmd *cobra.Command, operator *operate.O
 		return err
 	}
 	if opts.replace != "" {
-		cli.Remark(cmd, "Stop the replaced voter and destroy its disk, which still contains the region's keys.")
+		cli.Remark(cmd, "When `bizra status` on the new voter no longer lists the replaced voter, stop it and destroy "+
+			"its disk, which still contains the region's keys.")
 	}
 
 	status, err := operator.Client.Status(ctx)
