@@ -54,8 +54,10 @@ func TestPassageFinder_CountsOnlyValidReports(t *testing.T) {
 	}
 	want("no report", 0, 0, 0)
 
+	var digests []string
 	for i := range 4 {
-		check.Must(region.Report(ctx, fmt.Sprint(i), copiedPassage, register(fmt.Sprint("ada-", i), "ada", true)))
+		reporter := register(fmt.Sprint("ada-", i), "ada", true)
+		digests = append(digests, check.Must(region.Report(ctx, fmt.Sprint(i), copiedPassage, reporter)).Digest)
 	}
 	want("reports by four keys of one owner", 4, 0, 0)
 
@@ -90,6 +92,9 @@ func TestPassageFinder_CountsOnlyValidReports(t *testing.T) {
 	})
 
 	check.Must(operate.Erase(operate.Erasure{AgentID: "ada-0"}).Submit(ctx, region, operator))
+	check.Eventually(t, check.Patience, "the node erases the report", func() bool {
+		return len(check.Must(region.Attachments(ctx, digests[0], ""))) == 0
+	})
 	want("an erasure", 5, 1, 1)
 	check.Must(operate.RevokeAgent("bob", "lied").Submit(ctx, region, operator))
 	want("a revocation", 3, 0, 0)
