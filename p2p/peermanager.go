@@ -251,7 +251,7 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 		// Look up the peer's region instead of trusting the record. Otherwise a Byzantine region could claim any peer
 		// as its own, and then replace that peer's addresses.
 		place := pm.access.Place(id)
-		if place.Role >= Foreign && !pm.mayNameAddresses(from, place.Region()) {
+		if place.Role >= Foreign && !pm.mayNameAddresses(from, id, place.Region()) {
 			record.Addresses = nil
 		}
 
@@ -266,16 +266,19 @@ func (pm *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 	}
 }
 
-// mayNameAddresses reports whether this node accepts the addresses of a region's nodes from a peer. A third region
-// could displace the true addresses with false ones, so the peer must belong to that region or to this node's.
-func (pm *PeerManager) mayNameAddresses(from peer.ID, region string) bool {
+// mayNameAddresses reports whether this node accepts from a peer the addresses of id, a node of a region. A third
+// region could displace the true addresses with false ones, so it may name them only while there are none.
+func (pm *PeerManager) mayNameAddresses(from, id peer.ID, region string) bool {
 	// If the federation document has no addresses, nodes find each other only through the one that --join names.
 	if _, isChosenByOperator := pm.bootstrap[from]; isChosenByOperator {
 		return true
 	}
 
 	sender := pm.access.Place(from)
-	return sender.IsInRegion(region) || sender.IsInRegion(pm.access.Region())
+	if sender.IsInRegion(region) || sender.IsInRegion(pm.access.Region()) {
+		return true
+	}
+	return sender.Role >= Foreign && !pm.hasAddress(id)
 }
 
 // Close stops serving and dialing, waits for running work and saves the address book. Connections stay open; they

@@ -435,8 +435,11 @@ func TestLearn_AcceptsAddressesFromOwnOrVotersRegion(t *testing.T) {
 		from, about peer.ID
 		region      string // in the record
 		isJoined    bool   // --join names the sender
+		isUnknown   bool   // the node has no address yet
 		want        int
 	}{
+		"a third region about an unknown node": {from: voter("c", 2), about: voter("b", 1), region: "b", isUnknown: true, want: 1},
+		"a stranger about an unknown node":     {from: idOf(t, fsmtest.Key("x")), about: voter("b", 1), region: "b", isUnknown: true},
 		"this region about itself":             {from: voter("a", 2), about: voter("a", 1), region: "a", want: 1},
 		"this region about another":            {from: voter("a", 2), about: voter("b", 1), region: "b", want: 1},
 		"another region about itself":          {from: voter("b", 2), about: voter("b", 1), region: "b", want: 1},
@@ -454,9 +457,14 @@ func TestLearn_AcceptsAddressesFromOwnOrVotersRegion(t *testing.T) {
 			check.NoError(t, pm.setBootstrap([]string{"/ip4/10.0.0.9/tcp/1/p2p/" + c.from.String()}))
 		}
 
+		if !c.isUnknown {
+			pm.book.Learn(c.about, []string{"/ip4/10.0.0.2/tcp/1"})
+		}
+		known := len(pm.book.Addresses(c.about))
+
 		where := []string{"/ip4/10.0.0.1/tcp/1"}
 		pm.Learn(c.from, []PeerRecord{{ID: []byte(c.about), Region: c.region, Role: "voter", Addresses: where}})
-		if got := len(pm.book.Addresses(c.about)) + len(histories.addresses); got != c.want {
+		if got := len(pm.book.Addresses(c.about)) - known + len(histories.addresses); got != c.want {
 			t.Errorf("%s: stored %d addresses, want %d", name, got, c.want)
 		}
 		pm.cancel()

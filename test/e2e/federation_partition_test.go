@@ -3,12 +3,10 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -23,23 +21,6 @@ func awaitAttested(t *testing.T, a *workload.Agent, acked []workload.Acked) {
 			t.Fatalf("entry %d: %v", *x.Receipt.Index, err)
 		}
 	}
-}
-
-// awaitConnectedRegions waits until a region's only node is connected to a number of peers.
-func awaitConnectedRegions(t *testing.T, n *Node, want int) {
-	t.Helper()
-	Await(t, "wait until "+n.Name+" is connected to the other regions", func(ctx context.Context) error {
-		peers, err := n.Stale().Peers(ctx)
-		if err != nil {
-			return err
-		}
-
-		connected := slices.DeleteFunc(peers.Peers, func(p wire.Peer) bool { return !p.Connected || p.Name == n.Name })
-		if len(connected) < want {
-			return fmt.Errorf("only to %+v", connected)
-		}
-		return nil
-	})
 }
 
 // TestFederation_SurvivesPartitions partitions four regions of real processes: one from the others, then two from two.
@@ -58,11 +39,6 @@ func TestFederation_SurvivesPartitions(t *testing.T) {
 	}
 	for i := range f {
 		awaitAttested(t, agents[i], []workload.Acked{step(i, "whole")})
-	}
-
-	// The document has no addresses, so the regions can find each other only through a, until it is cut off.
-	for _, r := range f {
-		awaitConnectedRegions(t, r.Voters[0], len(f)-1)
 	}
 
 	unattested := func(i int, session string) []workload.Acked {

@@ -65,11 +65,6 @@ func TestReadmission_RejectsForkedHistory(t *testing.T) {
 	honest, d, liar := f[:3], f[3], f[3].Voters[0]
 	agent := d.Agent("planner", &workload.Record{}, liar)
 
-	// The regions restart without --join below, so they must have each other's addresses by then.
-	for _, r := range f {
-		awaitConnectedRegions(t, r.Voters[0], len(f)-1)
-	}
-
 	liar.Stop()
 	if _, said, code := Run(t, "", "cp", "-a", liar.DataDir, liar.DataDir+"-old"); code != 0 {
 		t.Fatal(said)
