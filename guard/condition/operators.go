@@ -6,6 +6,8 @@ import (
 	"math"
 	"regexp"
 	"regexp/syntax"
+	"strconv"
+	"strings"
 
 	"cel.dev/cel-go/common/operators"
 	"cel.dev/cel-go/common/overloads"
@@ -24,11 +26,22 @@ func makeStrict(step interpreter.InterpretableV2) (interpreter.InterpretableV2, 
 		return costedLiteral{step}, nil
 	}
 	call, isCall := step.(interpreter.InterpretableCall)
-	if !isCall || len(call.Args()) != 2 {
+	if !isCall {
 		return step, nil
 	}
 
 	name := call.Function()
+	switch {
+	case name == overloads.TypeConvertDouble:
+		return interpreter.NewCall(call.ID(), name, "", call.Args(), convertToDouble), nil
+	case name == overloads.TypeConvertString:
+		return interpreter.NewCall(call.ID(), name, "", call.Args(), convertToString), nil
+	case name == overloads.TypeConvertDuration:
+		return interpreter.NewCall(call.ID(), name, "", call.Args(), convertToDuration), nil
+	case len(call.Args()) != 2:
+		return step, nil
+	}
+
 	strict := &operator{id: call.ID(), left: call.Args()[0], right: call.Args()[1], cost: weighBoth}
 	switch name {
 	case operators.Equals, operators.NotEquals:
@@ -53,6 +66,49 @@ func makeStrict(step interpreter.InterpretableV2) (interpreter.InterpretableV2, 
 		return step, nil
 	}
 	return strict, nil
+}
+
+var plainDecimal = regexp.MustCompile(`^-?[0-9]{1,40}(\.[0-9]{1,40})?$`)
+
+// exactDigitsMax is the number of significant digits up to which two decimals never round to the same double.
+const exactDigitsMax = 15
+
+// convertToDouble converts a string or an integer only if the result stands for no other number. CEL would round it,
+// and would misread a string of more than 800 digits by any factor.
+func convertToDouble(args ...ref.Val) ref.Val {
+	if args[0].Type() == types.DoubleType {
+		return args[0]
+	}
+
+	text := textOf(args[0].ConvertToType(types.StringType))
+	significant := strings.Trim(strings.Replace(text, ".", "", 1), "-0")
+	if !plainDecimal.MatchString(text) || len(significant) > exactDigitsMax {
+		return types.NewErr("%.40q is not a decimal number of at most %d digits, such as 19.99", text, exactDigitsMax)
+	}
+	return args[0].ConvertToType(types.DoubleType)
+}
+
+// durationBytesMax is too short for the two parts of 2⁶³ ns whose sum [time.ParseDuration] takes for 0.
+const durationBytesMax = 32
+
+func convertToDuration(args ...ref.Val) ref.Val {
+	if len(textOf(args[0])) > durationBytesMax {
+		return types.NewErr("a duration must have at most %d characters", durationBytesMax)
+	}
+	return args[0].ConvertToType(types.DurationType)
+}
+
+// convertToString writes a number without an exponent. CEL would turn the account 1234567 into "1.234567e+06".
+func convertToString(args ...ref.Val) ref.Val {
+	number, isDouble := args[0].(types.Double)
+	switch {
+	case !isDouble:
+		return args[0].ConvertToType(types.StringType)
+	case number == 0: // or -0
+		return types.String("0")
+	default:
+		return types.String(strconv.FormatFloat(float64(number), 'f', -1, 64))
+	}
 }
 
 // constantOf returns nil for a step that is no literal.
