@@ -234,7 +234,7 @@ func TestVerify_RepeatsLeaderAnalysis(t *testing.T) {
 			leaderanalysis.New(policy).Analyze(call.Payload.Data, nil, 0), root.ExitNotAllowed,
 			[]string{"what    denied", "effect  deletes", "[leader]", leaderanalysis.Confirmed, "other regions do not check inputs"},
 		},
-		"false":         {&outcome.Analysis{Guard: leaderanalysis.GuardVersion, Policy: policy.ID}, root.ExitNotConfirmed, []string{"NOT CONFIRMED", "delete"}},
+		"false":         {&outcome.Analysis{Guard: leaderanalysis.GuardVersion(), Policy: policy.ID}, root.ExitNotConfirmed, []string{"NOT CONFIRMED", "delete"}},
 		"skipped":       {nil, root.ExitNotConfirmed, []string{"NOT CONFIRMED", "has no analysis"}},
 		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, root.ExitNotConfirmed, []string{leaderanalysis.OtherGuard}},
 	} {

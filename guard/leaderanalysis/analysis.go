@@ -19,9 +19,13 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// GuardVersion identifies the behavior of the analysis. Increment it with every change that can alter a result,
+// codeVersion identifies the behavior of the analysis's code. Increment it with every change that can alter a result,
 // including changes to the guard or a library. Otherwise auditors will attribute the difference to a dishonest leader.
-const GuardVersion = "1"
+const codeVersion = "1"
+
+// GuardVersion identifies the behavior of the analysis, such as "1-3fa2c81d09be". Its second part changes by itself
+// with the guard's tables and secret patterns.
+func GuardVersion() string { return codeVersion + "-" + guard.TablesDigest() }
 
 // Analyzer analyzes calls under one policy. It is safe for concurrent use.
 type Analyzer struct {
@@ -63,7 +67,7 @@ func (e *Engine) Analyze(
 		return nil
 	}
 
-	result = &outcome.Analysis{Guard: GuardVersion, Policy: policy.ID}
+	result = &outcome.Analysis{Guard: GuardVersion(), Policy: policy.ID}
 	work := &call{
 		step:         signed,
 		signedMicros: signedMicros,

@@ -357,8 +357,8 @@ func TestGuardVersion(t *testing.T) {
 		}
 	}
 
-	if got := fmt.Sprintf("%.8x", sum.Sum(nil)); got != golden[GuardVersion] {
-		t.Errorf("the results have changed: raise GuardVersion, and add it here with %q", got)
+	if got := fmt.Sprintf("%.8x", sum.Sum(nil)); got != golden[codeVersion] {
+		t.Errorf("the results have changed: raise codeVersion, and add it here with %q", got)
 	}
 }
 

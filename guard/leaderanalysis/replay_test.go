@@ -20,7 +20,7 @@ func TestReplay(t *testing.T) {
 	}
 
 	policy := refundPolicy()
-	lie := harmless(GuardVersion, policy.ID, "")
+	lie := harmless(GuardVersion(), policy.ID, "")
 	for name, c := range map[string]struct {
 		fields          string
 		leader, auditor int // attachments that they have
@@ -30,14 +30,14 @@ func TestReplay(t *testing.T) {
 		"honest":          {attached, 2, 2, honest, Confirmed},
 		"a lie":           {attached, 2, 2, lie, differs},
 		"a plain lie":     {plain, 0, 0, lie, differs},
-		"an invented gap": {attached, 2, 2, harmless(GuardVersion, policy.ID, outcome.GapUnreadable), differs},
+		"an invented gap": {attached, 2, 2, harmless(GuardVersion(), policy.ID, outcome.GapUnreadable), differs},
 		"invented":        {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, lie, differs},
 		"skipped":         {plain, 0, 0, func(recorded) recorded { return nil }, differs},
 		"an omitted amount": {`"tool":"settle","input":{"amount":900}`, 0, 0, func(a recorded) recorded {
 			return &outcome.Analysis{Guard: a.Guard, Policy: "other", Effects: a.Effects, Held: a.Held, Cleared: a.Cleared}
 		}, OtherPolicy},
 		"another guard":      {plain, 0, 0, harmless("0", policy.ID, ""), OtherGuard},
-		"other rules":        {plain, 0, 0, harmless(GuardVersion, "other", ""), OtherPolicy},
+		"other rules":        {plain, 0, 0, harmless(GuardVersion(), "other", ""), OtherPolicy},
 		"erased":             {attached, 2, 0, honest, Unavailable},
 		"erased directories": {attached, 2, 1, honest, NoDirectories},
 		"private":            {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, honest, Private},
