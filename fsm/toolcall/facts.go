@@ -63,12 +63,16 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 		c.Hold(rule, out)
 	}
 
+	if len(c.ApprovalRules) > 0 && !facts.RuleDenies {
+		facts.RuleDenies = c.denyIfSenderChoseTeam(known, out)
+	}
+
 	// A retry is not counted, so the amounts of its excess would be made up.
 	if out.Retries != 0 && out.Ruling != nil {
 		out.Ruling.Above = nil
 	}
 	if out.Repeats != 0 {
-		c.holdRepeat(policy.Rules, known.Who, out)
+		c.holdRepeat(known, out)
 		facts.RuleAsks = true
 	}
 

@@ -81,17 +81,6 @@ func (c *Call) Hold(rule effect.Rule, out *outcome.Details) {
 	out.Ruling.AddRule(rule.Name)
 }
 
-// holdRepeat makes a repeated call require approval by whoever approves such calls.
-func (c *Call) holdRepeat(rules []effect.Rule, who *effect.Who, out *outcome.Details) {
-	c.Hold(fate.RepeatRule(), out)
-
-	// A call has only one approver, so a rule that holds it anyway comes first.
-	hasApprover := slices.ContainsFunc(c.ApprovalRules, func(rule *effect.Rule) bool { return rule.By != "" })
-	if rule := effect.FindApproverRule(rules, c.toEffectCall(who)); rule != nil && !hasApprover {
-		c.Hold(*rule, out)
-	}
-}
-
 // ApprovalRuleNames returns the names of the rules that require approval for the call.
 func (c *Call) ApprovalRuleNames() (names []string) {
 	for _, rule := range c.ApprovalRules {

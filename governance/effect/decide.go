@@ -97,10 +97,10 @@ func (d *Decision) denyIfTeamsConflict(rules []Rule) {
 	}
 }
 
-// ExplainConflict returns the message for a call that is denied because of [Decision.Conflict].
+// ExplainConflict returns the message for a call that is denied because no approver could satisfy two rules.
 func ExplainConflict(rule, other string) string {
-	return fmt.Sprintf("The rules %s and %s require approval by different teams, but a call can have only one "+
-		"approver. Ask an operator to change one of the rules.", rule, other)
+	return fmt.Sprintf("The rules %s and %s require different approvers, but a call can have only one. "+
+		"Ask an operator to change one of the rules.", rule, other)
 }
 
 // FindApproverRule returns the first enforced rule that selects the call and specifies its approver, or nil. It ignores

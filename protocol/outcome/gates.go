@@ -24,7 +24,7 @@ type RuleDecision struct {
 
 	// OtherRules lists the further rules that denied the call or required approval; see [RuleDecision.AddRule].
 	OtherRules []string `json:"other_rules,omitempty"`
-	// Conflict is a second rule, if the call is denied because the two require approval by different teams.
+	// Conflict is a second rule, if the call is denied because the two require different approvers.
 	Conflict string `json:"conflict,omitempty"`
 	// ApprovedBy is the signer's owner, so that a bundle can identify the approver without the registry. It is empty
 	// for an operator.

@@ -233,10 +233,10 @@
       - {name: fourth, ask: {tool: pay}, above: {limit: 1, per: month}, by: 'team:legal'}
   calls:
     - {expect: ask, tool: refund, args: {amount: 20}}
-    - {expect: deny, tool: refund, args: {amount: 900}, says: rules first and third require approval by different teams}
+    - {expect: deny, tool: refund, args: {amount: 900}, says: rules first and third require different approvers}
     - {expect: ask, tool: pay, then: approve, by: finance}
     - {expect: allow, tool: pay}
-    - {expect: deny, tool: pay, says: rules first and fourth require approval by different teams}
+    - {expect: deny, tool: pay, says: rules first and fourth require different approvers}
 
 - name: The name of a tool denies a call only under a rule that names the tool.
   policy: |
