@@ -33,18 +33,22 @@ func (v *View) AnchorChain(unsigned *entry.UnsignedCheckpoint) (c *certificate.A
 	return c, err
 }
 
+// bundleDocumentsMax bounds the signatures that a verifier must check.
+const bundleDocumentsMax = 20
+
 // listBundleDocuments returns the federation documents up to version, oldest first, each with the signatures that made
 // it active (its adoption). With these, an offline verifier can get from the document that it trusts to the current
-// keys. If they exceed [certificate.DocumentsBytesMax], it omits the oldest ones. It returns nil if the ledger still
-// has its first document.
+// keys. If they are too many or too large, it omits the oldest ones. It returns nil if the ledger still has its first
+// document.
 func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err error) {
 	size := 0
 	add := func(a *entry.Adoption) bool {
-		size += len(a.Document)
-		if size > certificate.DocumentsBytesMax {
+		header := a.Header()
+		size += len(header.Document)
+		if size > certificate.DocumentsBytesMax || len(list) == bundleDocumentsMax {
 			return false
 		}
-		list = append(list, *a)
+		list = append(list, header)
 		return true
 	}
 
@@ -73,6 +77,17 @@ func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err 
 	// The document before the oldest adoption has the keys that signed it. Without that document, nothing in the bundle
 	// can verify the signatures, so they are omitted.
 	fits := add(&entry.Adoption{Version: oldest.Version - 1, Document: predecessor})
+
+	// If no keys have changed since the oldest document, the latest one serves every verifier that the chain would.
+	latest, err := list[0].Parse()
+	if err != nil {
+		return nil, err
+	}
+	if latest.KeysSince() <= list[len(list)-1].Version {
+		list = list[:1]
+		fits = false
+	}
+
 	if !fits {
 		first := &list[len(list)-1]
 		first.Decision = nil

@@ -89,6 +89,9 @@ func (m *Fields) checkLength(name string, length, lengthMax int) {
 // Has reports whether an object has a field when reading. When writing, it returns false.
 func (m *Fields) Has(name string) bool { return m.source != nil && m.source.Has(name) }
 
+// IsOpen reports whether m reads from [ReadOpenObject].
+func (m *Fields) IsOpen() bool { return m.source != nil && m.source.reader.isOpen }
+
 // Int reads or writes an integer.
 func (m *Fields) Int(name string, n *int64) {
 	if m.isWriting() {
@@ -141,7 +144,7 @@ func (m *Fields) Token(name string, v Enum) {
 	// The name must round-trip. Accepting an alias would give one value two encodings.
 	text := m.source.Text(name, tokenBytesMax)
 	err := v.UnmarshalText([]byte(text))
-	if err != nil || v.String() != text {
+	if (err != nil || v.String() != text) && !m.IsOpen() {
 		m.Failf("field %s%s: unknown value %.40q", m.source.pathPrefix(), name, text)
 	}
 }
@@ -234,7 +237,10 @@ func (m *Fields) Object(name string, list func(*Fields)) {
 // writing, it writes null if isAbsent is set. When reading, it ignores isAbsent, and treats a missing field as null.
 func (m *Fields) handleNull(name string, isAbsent bool) bool {
 	if m.source != nil {
-		v, _ := m.source.Any(name)
+		v, isPresent := m.source.Any(name)
+		if !isPresent && m.IsOpen() { // other readers find that out by encoding the value again
+			m.Failf("field %s%s is missing", m.source.pathPrefix(), name)
+		}
 		return v.Kind() == NullKind
 	}
 	if isAbsent {

@@ -19,6 +19,7 @@ const typicalFieldCount = 16
 // ObjectReader reads a sequence of objects, reusing memory between them. The zero value is ready to use.
 type ObjectReader struct {
 	firstErr *Reject
+	isOpen   bool           // see [ReadOpenObject]
 	objects  []Object       // the outermost object and the nested ones opened so far
 	fields   []trackedField // backing array for the fields of all these objects
 }
@@ -33,6 +34,14 @@ type trackedField struct {
 func ReadObject(v Value) *Object {
 	r := &ObjectReader{fields: make([]trackedField, 0, typicalFieldCount)}
 	return r.Read(v)
+}
+
+// ReadOpenObject is like [ReadObject] but ignores unknown fields, and unknown names in [Fields.Token], at any depth.
+// It is only for verifiers of what a quorum has signed. Whoever stores or replays a value must understand all of it.
+func ReadOpenObject(v Value) *Object {
+	o := ReadObject(v)
+	o.reader.isOpen = true
+	return o
 }
 
 // Read is like [ReadObject] but reuses r's memory, which invalidates the Objects from earlier calls. Values already
@@ -245,7 +254,7 @@ func (o *Object) Element(name string, v Value) *Object {
 // nil if there is none.
 func (o *Object) Done() error {
 	for i := range o.fields {
-		if field := &o.fields[i]; !field.wasRead {
+		if field := &o.fields[i]; !field.wasRead && !o.reader.isOpen {
 			o.Failf("unknown field %s%s", o.pathPrefix(), displayText(field.Name))
 			break
 		}

@@ -3,7 +3,10 @@ package pci
 import (
 	"crypto/ed25519"
 	"crypto/sha512"
+	"flag"
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/oasisprotocol/curve25519-voi/curve"
@@ -183,6 +186,32 @@ func TestVerify_FollowsZIP215(t *testing.T) {
 
 	if rejectedByStdlib == 0 {
 		t.Error("no case tells ZIP-215 from crypto/ed25519")
+	}
+}
+
+var rewriteSignatures = flag.Bool("rewrite-signatures", false, "regenerate test/testdata/vectors/signatures.json")
+
+// TestVerify_MatchesSignatureVectors keeps the file by which verifiers in other languages reach the same verdicts.
+func TestVerify_MatchesSignatureVectors(t *testing.T) {
+	const path = "../test/testdata/vectors/signatures.json"
+	const about = "Ed25519 signatures, most with points of small order, in hexadecimal. proof: valid by ZIP-215, as " +
+		"the signature of a proof. other: valid without the cofactor, as any other signature."
+
+	var lines []string
+	for _, c := range signatureCases(t) {
+		key, digest, signature := c.envelope.Sender.PublicKey, c.envelope.digest, c.envelope.Signature.Value
+		lines = append(lines, fmt.Sprintf(`{"name":%q,"key":"%x","message":"%x","signature":"%x","proof":%t,"other":%t}`,
+			c.name, key, digest, signature, c.isValid, ed25519.Verify(key[:], digest[:], signature[:])))
+	}
+	want := fmt.Sprintf("{\"about\":%q,\"cases\":[\n%s\n]}\n", about, strings.Join(lines, ",\n"))
+
+	if *rewriteSignatures {
+		if err := os.WriteFile(path, []byte(want), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(path); string(got) != want {
+		t.Errorf("%s has other cases (%v): run this test with -rewrite-signatures", path, err)
 	}
 }
 

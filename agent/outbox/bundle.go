@@ -32,5 +32,6 @@ func (o *Outbox) FetchBundle(
 		return nil, err
 	}
 	bundle.Attachments = attachments
+	bundle.State = nil // a tool's server has no use for it, and its form changes with the state version
 	return bundle.Marshal()
 }

@@ -419,6 +419,7 @@ func (f *forger) addAnchoredCallCases() {
 	s.unsigned = s.Seal()
 
 	through := testregion.Anchor(f.t, parent, child, s.bundle(paid.ran.Index, paid.granted.Index, ended.Index, paid.input))
+	through.Constitution = child.Document.CanonicalConstitution()
 	f.add("an approved call in a child", "", parent, through)
 	added := &f.Cases[len(f.Cases)-1]
 	added.Ledger = "test/a > acme > acme/a"

@@ -234,7 +234,6 @@ func (f *forger) addEnvelopeCases() {
 	// The key is the neutral element, R has the order 2, and s is 0. The equation holds only with the cofactor.
 	f.add("a signature that only ZIP-215 accepts", "", fed, f.rewrite(fed, b, nil, fmt.Sprintf("%x", e.Sender.PublicKey), "01"+strings.Repeat("00", 31),
 		signature, "ec"+strings.Repeat("ff", 30)+"7f"+strings.Repeat("00", 32)))
-	f.Cases[len(f.Cases)-1].ZIP215 = true
 }
 
 func (f *forger) addOutcomeCases() {
@@ -270,40 +269,36 @@ func (f *forger) addOutcomeCases() {
 
 	for _, c := range [][]string{
 		append([]string{"an outcome with every field", ""}, full...),
-		slices.Concat([]string{"a float without a point", "entry"}, full, []string{
+		slices.Concat([]string{"a float without a point", ""}, full, []string{
 			`"score":1.0`, `"score":1`,
 		}),
-		slices.Concat([]string{"a float with a short exponent", "entry"}, full, []string{"1.5e-09", "1.5e-9"}),
-		slices.Concat([]string{"0 for false", "entry"}, full, []string{`"passed":false`, `"passed":0`}),
-		slices.Concat([]string{"an unknown source", "entry"}, full, []string{`"by":"leader"`, `"by":"oracle"`}),
-		slices.Concat([]string{"conditions out of order", "entry"}, full, []string{`"a#1"`, `"c#2"`}),
-		slices.Concat([]string{"an unknown tier", "entry"}, full, []string{`"nano"`, `"giga"`}),
-		slices.Concat([]string{"an unknown effect", "entry"}, full, []string{`"send"`, `"sing"`}),
-		slices.Concat([]string{"an unknown origin", "entry"}, full, []string{`"outside"`, `"inside"`}),
-		slices.Concat([]string{"an empty origin", "entry"}, full, []string{`"outside"`, `""`}),
-		slices.Concat([]string{"targets without their SNR", "entry"}, full, []string{`"measured_snr":0.5,`, ""}),
-		slices.Concat([]string{"labels out of order", "entry"}, full, []string{`"large"`, `"small"`}),
-		slices.Concat([]string{"a label twice", "entry"}, full, []string{`"large"`, `"production"`}),
-		slices.Concat([]string{"a request that expires at 0", "entry"}, full, []string{`"rule":`, `"expires":0,"rule":`}),
-		{"an empty list of trials", "entry", `"code":0`, `"code":0,"audit_rules":[]`},
+		slices.Concat([]string{"a float with a short exponent", ""}, full, []string{"1.5e-09", "1.5e-9"}),
+		slices.Concat([]string{"an unknown source", ""}, full, []string{`"by":"leader"`, `"by":"oracle"`}),
+		slices.Concat([]string{"an unknown tier", ""}, full, []string{`"nano"`, `"giga"`}),
+		slices.Concat([]string{"an unknown effect", ""}, full, []string{`"send"`, `"sing"`}),
+		slices.Concat([]string{"an unknown origin", ""}, full, []string{`"outside"`, `"inside"`}),
+		slices.Concat([]string{"an empty origin", ""}, full, []string{`"outside"`, `""`}),
+		slices.Concat([]string{"a request that expires at 0", ""}, full, []string{`"rule":`, `"expires":0,"rule":`}),
+		{"an empty list of trials", "", `"code":0`, `"code":0,"audit_rules":[]`},
 		{"a refused proof", "", `"code":0`, `"code":13`},
 		{"an unknown reject code", "entry", `"code":0`, `"code":105`},
 		{"an integer with a point", "entry", `"code":0`, `"code":0.0`},
-		{"an integer -0", "entry", `"code":0`, `"code":-0`},
-		{"a missing field of the outcome", "entry", `"fate":null,`, ""},
-		{"null for a field that may be missing", "entry", `"fate":null`, `"fate":null,"market":null`},
-		{"a long reason", "entry", `"reason":""`, `"reason":"` + strings.Repeat("a", 65) + `"`},
+		{"null for a field that may be missing", "", `"fate":null`, `"fate":null,"market":null`},
+		{"an outcome without a ruling", "entry", `"ruling":null,`, ""},
+		{"an outcome without scores", "entry", `"fate":null,`, ""},
+		{"an outcome without a reason", "entry", `"reason":"",`, ""},
+		{"an envelope in an unknown field", "", `{"envelope"`, `{"batch":{` + envelope + `},"envelope"`},
+		{"an envelope only in an unknown field", "entry", envelope, `"batch":{` + envelope + `},"envelope":null`},
 		{"another version of the entry", "entry", `"v":1`, `"v":2`},
 		{"an unknown kind of entry", "entry", `"kind":"proof"`, `"kind":"note"`},
 		{"a proof without an envelope", "entry", envelope, `"envelope":null`},
 		append([]string{"an entry of a state version", ""}, kind("version", `"program":"1.0","state_version":5`)...),
 		append([]string{"an entry of a state version with an envelope", "entry"}, kind("version", `"program":"1.0","state_version":5`)[2:]...),
-		append([]string{"the outcome of another kind", "entry"}, kind("genesis", `"program":"1.0","state_version":5`)...),
 		append([]string{"an entry of an epoch", ""}, kind("epoch", `"declared_micro":0,"each_micro":0,"epochs":1,"gini_ppm":0,"holders":0,`+
 			`"lapsed":0,"number":1,"paid_micro":0,"pot_micro":0,"revoked":0,"tax_micro":0,"treasury_micro":0`)...),
 		append([]string{"an entry of a vote", ""}, kind("document", step)...),
-		append([]string{"a vote with a report", "entry"}, kind("document", f.edit(step, `"report":""`, `"report":"`+zeros+`"`))...),
-		append([]string{"a report without its digest", "entry"}, kind("document", f.edit(step, "sign-commit", "report"))...),
+		append([]string{"a vote with a report", ""}, kind("document", f.edit(step, `"report":""`, `"report":"`+zeros+`"`))...),
+		append([]string{"a report without its digest", ""}, kind("document", f.edit(step, "sign-commit", "report"))...),
 	} {
 		f.add(c[0], c[1], fed, f.rewrite(fed, b, key, c[2:]...))
 	}
@@ -429,7 +424,7 @@ func (f *forger) addSuccessorCases() {
 	f.addVotedDocument("a new generation with the old cosign key", fails, func(_ *document, r *region) {
 		r.Generation, r.LogKey = 3, keyOf("log")
 	})
-	f.addVotedDocument("a region continues its ledger without its market", fails, func(_ *document, r *region) {
+	f.addVotedDocument("a region continues its ledger without its market", "", func(_ *document, r *region) {
 		replace(r, 1)
 		r.Market = nil
 	})
@@ -441,9 +436,9 @@ func (f *forger) addSuccessorCases() {
 		rotate(d, r)
 		r.FormerLogKeys = nil
 	})
-	f.addVotedDocument("a bootstrap voter changes", fails, func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
-	f.addVotedDocument("a market is removed", fails, func(_ *document, r *region) { r.Market = nil })
-	f.addVotedDocument("a supply is lowered", fails, func(_ *document, r *region) { r.Market.Supply-- })
+	f.addVotedDocument("a bootstrap voter changes", "", func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
+	f.addVotedDocument("a market is removed", "", func(_ *document, r *region) { r.Market = nil })
+	f.addVotedDocument("a supply is lowered", "", func(_ *document, r *region) { r.Market.Supply-- })
 	f.addVotedDocument("a key in two roles", fails, func(d *document, r *region) { r.RecoveryKey = d.Regions[0].LogKey })
 	f.addVotedDocument("a key of zeros", fails, func(_ *document, r *region) { r.Operators[0] = federation.Key{} })
 	f.addVotedDocument("no operator", fails, func(_ *document, r *region) { r.Operators = nil })
@@ -454,11 +449,11 @@ func (f *forger) addSuccessorCases() {
 	f.addVotedDocument("regions in another order", fails, func(d *document, r *region) {
 		d.Regions[2], d.Regions[3] = *r, d.Regions[2]
 	})
-	f.addVotedDocument("a voter's name twice", fails, func(d *document, r *region) {
+	f.addVotedDocument("a voter's name twice", "", func(d *document, r *region) {
 		replace(r, 0)
 		r.Voters[0].Name = d.Regions[0].Voters[0].Name
 	})
-	f.addVotedDocument("two bootstrap voters", fails, func(_ *document, r *region) {
+	f.addVotedDocument("two bootstrap voters", "", func(_ *document, r *region) {
 		replace(r, 0)
 		r.Voters = append(r.Voters, federation.Voter{Name: "d-2", NodeKey: keyOf("voter")})
 	})
@@ -469,16 +464,16 @@ func (f *forger) addSuccessorCases() {
 }
 
 func (f *forger) addDocumentFormCases() {
-	f.addVotedDocument("an unknown field of a document", "document", nil, `"format":2`, `"format":2,"note":1`)
-	f.addVotedDocument("format 1 with a market", "document", nil, `"format":2`, `"format":1`)
+	f.addVotedDocument("an unknown field of a document", "", nil, `"format":1`, `"format":1,"note":1`)
+	f.addVotedDocument("a document of format 2", "document", nil, `"format":1`, `"format":2`)
 	f.addVotedDocument("operators_needed is 1", "document", nil, `"name":"d"`, `"name":"d","operators_needed":1`)
 	f.addVotedDocument("an empty list of former keys", "document", nil, `"name":"d"`, `"name":"d","former_log_keys":[]`)
-	f.addVotedDocument("an unknown resource", "document", nil, `"gpu"`, `"tpu"`)
-	f.addVotedDocument("a negative price", "document", nil, `"price_micro":`, `"price_micro":-`)
+	f.addVotedDocument("an unknown resource", "", nil, `"gpu"`, `"tpu"`)
+	f.addVotedDocument("a negative price", "", nil, `"price_micro":`, `"price_micro":-`)
 	for _, c := range [][3]string{
 		{"an address of IPv6", "", "/ip6/2001:db8::1/udp/4420/quic-v1"},
-		{"an address in another spelling", "document", "/ip6/2001:db8:0::1/udp/4420/quic-v1"},
-		{"an address with port 65536", "document", "/dns4/example.org/tcp/65536"},
+		{"an address in another spelling", "", "/ip6/2001:db8:0::1/udp/4420/quic-v1"},
+		{"an address with port 65536", "", "/dns4/example.org/tcp/65536"},
 	} {
 		f.addVotedDocument(c[0], c[1], func(_ *federation.Document, r *federation.Region) {
 			r.Voters[0].Addresses = []string{c[2]}
@@ -567,7 +562,7 @@ func (f *forger) addSpellingCases() {
 	f.add("documents without optional fields", "", first, b)
 	f.add("a previous document of zeros", "document", first, b, `"regions":[`, `"previous":`+zeros+`,"regions":[`)
 	for which, d := range b.Documents {
-		text := string(d.Document)
+		text := string(d.Header().Document)
 		for _, c := range [][2]string{{"former_log_keys", "[]"}, {"logins", "[]"}, {"market", "null"}, {"recovery_key", zeros}} {
 			f.add(fmt.Sprintf("an empty %s is added to version %d", c[0], which+1), "document", first, b,
 				text, f.edit(text, `"log_key":`, fmt.Sprintf(`%q:%s,"log_key":`, c[0], c[1])))

@@ -36,8 +36,7 @@ const aboutBundleVectors = "Sound and forged bundles: see 'Bundle' in docs/spec/
 	"In each case, bundle is the text to verify, and document names the one document that the verifier trusts. " +
 	"fails is the first step that fails, or empty if the bundle is valid. attested: it is valid, and other regions have cosigned it, at each level from the trusted one down. " +
 	"ledger, of a valid bundle with anchors: the name of the entry's ledger. above: the levels above the trusted one. " +
-	"proves, of some valid bundles: all that a verifier may report about the call; see 'A call in a bundle'. " +
-	"zip215: only the rules of ZIP-215 accept the proof's signature, so a verifier with another library may fail at the step signature."
+	"proves, of some valid bundles: all that a verifier may report about the call; see 'A call in a bundle'."
 
 type bundleVectors struct {
 	About     string            `json:"about"`
@@ -53,7 +52,6 @@ type bundleVector struct {
 	Fails    string      `json:"fails"`
 	Ledger   string      `json:"ledger,omitempty"`
 	Above    int         `json:"above,omitempty"`
-	ZIP215   bool        `json:"zip215,omitempty"`
 	Proves   *provenCall `json:"proves,omitempty"`
 	Bundle   string      `json:"bundle"`
 }
@@ -102,6 +100,7 @@ func TestVerify_MatchesBundleVectors(t *testing.T) {
 	f.addSignedNoteCases()
 	f.addEnvelopeCases()
 	f.addOutcomeCases()
+	f.addConstitutionCases()
 	f.addLimitCases()
 	f.addApprovedCallCases()
 	f.addLyingAgentCases()
@@ -206,6 +205,24 @@ func (f *forger) newStepBundle(fed *fsmtest.Federation, documents ...entry.Adopt
 	return b
 }
 
+func (f *forger) addConstitutionCases() {
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration)
+	b := f.newStepBundle(fed)
+	b.Constitution = fed.Document.CanonicalConstitution()
+	f.add("a constitution", "", fed, b)
+	f.add("a changed constitution", "entry", fed, b, `"constitution":{`, `"constitution":{"a":1,`)
+	f.add("a hash as the constitution", "form", fed, b, string(b.Constitution), `"`+fed.Document.PolicyHash()+`"`)
+
+	b.Constitution = fed.Next(fsmtest.Stricter).Document.CanonicalConstitution()
+	f.add("the constitution of another version", "entry", fed, b)
+
+	b.Constitution = nil
+	b.Documents = []entry.Adoption{firstDocument(fed)}
+	f.add("a header", "", fed, b)
+	f.add("a whole document as a header", "document", fed, b,
+		`"constitution":"`+fed.Document.PolicyHash()+`"`, `"constitution":`+string(fed.Document.CanonicalConstitution()))
+}
+
 // addLimitCases adds a call above a limit, which waits. Its rule names no effect.
 func (f *forger) addLimitCases() {
 	fed := fsmtest.New(4, 1, func(d *federation.Document) {
@@ -262,8 +279,8 @@ func (f *forger) addEntryCases() {
 		{"an entry of another region", "entry", `"region":"a","time"`, `"region":"b","time"`},
 		{"an entry with another index", "entry", `"index":1`, `"index":2`},
 		{"an entry that is ahead", "", `{"envelope"`, `{"ahead":1,"envelope"`},
-		{"an entry that is ahead by 0", "entry", `{"envelope"`, `{"ahead":0,"envelope"`},
-		{"an outcome with an unknown field", "entry", `"code":0`, `"code":0,"color":0`},
+		{"an entry that is ahead by 0", "", `{"envelope"`, `{"ahead":0,"envelope"`},
+		{"an outcome with an unknown field", "", `"code":0`, `"code":0,"color":0`},
 		{
 			"a head that is not the digest of the proof", "entry", `"region":"a","session":"s1"`,
 			`"region":"a","session":"s2"`,

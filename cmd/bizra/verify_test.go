@@ -256,6 +256,44 @@ func TestVerify_RepeatsLeaderAnalysis(t *testing.T) {
 	}
 }
 
+func TestVerify_ConfirmsNothingWithoutCallsConstitution(t *testing.T) {
+	withRules := func(rules string) func(*federation.Document) {
+		return func(d *federation.Document) { d.Constitution = fsmtest.Constitution("version: 4\nrules: " + rules) }
+	}
+	pinned := fsmtest.New(4, 1, withRules("[]"), fsmtest.OpenRegistration)
+	fed := pinned.Next(func(d *federation.Document) {
+		withRules("[{name: large, ask: {tool: order}, when: args.amount > 100}]")(d)
+		fsmtest.OpenRegistration(d)
+	})
+	document := filepath.Join(t.TempDir(), "federation.json")
+	check.NoError(t, os.WriteFile(document, pinned.Document.Canonical(), 0o600))
+
+	// The leader omits the rule's condition, so its analysis matches the one under the pinned rules.
+	region := testregion.New(t, fed, "a")
+	policy := region.Machine.Policy()
+	data := map[string]any{
+		"region": "a", "session": "s", "tool": "order", "input": map[string]any{"amount": 900},
+		"cleared": []any{policy.Rules[0].When.ID},
+	}
+	call := fed.Agent("eve", region.Now).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
+	forged := leaderanalysis.New(policy).Analyze(call.Payload.Data, nil, 0)
+	forged.Held = nil
+	receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{call.Canonical()}, forged)).Receipts[0]
+	bundle := region.Bundle(region.Seal(), receipt.Index, "")
+	bundle.EnsureDocument(fed.Document)
+
+	for _, included := range [][]byte{fed.Document.CanonicalConstitution(), nil} {
+		bundle.Constitution = included
+
+		var out strings.Builder
+		text := bytes.NewReader(check.Must(bundle.Marshal()))
+		exit := run(t.Context(), []string{"verify", "-", "--federation", document}, text, &out, &out)
+		if exit != root.ExitNotConfirmed {
+			t.Errorf("with %d bytes of constitution: exit code %d, want %d\n%s", len(included), exit, root.ExitNotConfirmed, &out)
+		}
+	}
+}
+
 func TestVerify_ReportsRecordedStepAsNotAllowed(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration)
 	document := filepath.Join(t.TempDir(), "federation.json")

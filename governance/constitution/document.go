@@ -159,8 +159,11 @@ func (c *Constitution) PolicyHash() string {
 }
 
 // Digest returns the policy hash as bytes.
-func (c *Constitution) Digest() [32]byte {
-	return blake3.Sum256(append([]byte(digestDomain), c.Canonical()...))
+func (c *Constitution) Digest() [32]byte { return DigestOf(c.Canonical()) }
+
+// DigestOf returns the digest of a constitution in canonical form, without parsing it.
+func DigestOf(canonical []byte) [32]byte {
+	return blake3.Sum256(append([]byte(digestDomain), canonical...))
 }
 
 // Canonical returns the constitution as canonical JSON, the form that is hashed and replicated. All fields are

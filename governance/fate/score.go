@@ -87,7 +87,12 @@ var sources = enum.Names[Source]{Kind: "source", List: []string{
 	BySender: "sender", ByLeader: "leader", ByRegion: "region",
 }}
 
-func (s Source) String() string { return sources.String(s) }
+func (s Source) String() string {
+	if s > ByRegion { // from a later release
+		return "unknown"
+	}
+	return sources.String(s)
+}
 
 // MarshalText implements encoding.TextMarshaler.
 func (s Source) MarshalText() ([]byte, error) { return []byte(s.String()), nil }

@@ -18,8 +18,8 @@ type draftBundle struct {
 	size int64 // number of entries that its certificate covers
 }
 
-// addCallEvidence adds to a tool call's bundle its federation document, the entry that approved the call, and the
-// one that reports the result. It omits what this node has pruned, which a verifier reports as not included. complete
+// addCallEvidence adds to a tool call's bundle its constitution, the entry that approved the call, and the one that
+// reports the result. It omits what this node has pruned, which a verifier reports as not included. complete
 // is false if the ledger has a result that the bundle's certificate does not cover yet.
 func (s *Server) addCallEvidence(r *http.Request, state view, bundle draftBundle) (complete bool, _ error) {
 	recorded, err := entry.Parse(bundle.Entry.Data)
@@ -28,12 +28,11 @@ func (s *Server) addCallEvidence(r *http.Request, state view, bundle draftBundle
 	}
 
 	if recorded.IsCall() {
-		// Just after a policy change, the certificate still references the previous document.
-		doc, err := state.DocumentAt(bundle.size - 1)
+		doc, err := state.DocumentAt(recorded.Index)
 		if err != nil {
 			return false, err
 		}
-		bundle.EnsureDocument(doc)
+		bundle.AddConstitution(recorded, doc)
 	}
 
 	// The agent that used an approval may see it, although another key has signed it.

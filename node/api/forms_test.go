@@ -66,12 +66,13 @@ type saltedAttachment struct {
 
 // bundle proves an entry of the ledger offline (docs/spec/protocol.md).
 type bundle struct {
-	Format      int              `json:"format" jsonschema:"enum=2"`
-	Certificate string           `json:"certificate" jsonschema_description:"a signed note that covers the entry"`
-	Anchors     []map[string]any `json:"anchors,omitempty" jsonschema_description:"with wait=root: the entry and inclusion of each anchor, from the root down. The certificate is then the root's"`
-	Documents   []map[string]any `json:"documents" jsonschema_description:"how earlier federation documents led to the one that the certificate names"`
-	Entry       map[string]any   `json:"entry"`
-	Inclusion   struct {
+	Format       int              `json:"format" jsonschema:"enum=2"`
+	Certificate  string           `json:"certificate" jsonschema_description:"a signed note that covers the entry"`
+	Anchors      []map[string]any `json:"anchors,omitempty" jsonschema_description:"with wait=root: the entry and inclusion of each anchor, from the root down. The certificate is then the root's"`
+	Documents    []map[string]any `json:"documents" jsonschema_description:"how earlier federation documents led to the one that the certificate names"`
+	Constitution map[string]any   `json:"constitution,omitempty" jsonschema_description:"the constitution that the call's proof names"`
+	Entry        map[string]any   `json:"entry"`
+	Inclusion    struct {
 		Index int64    `json:"index"`
 		Path  []string `json:"path"`
 	} `json:"inclusion" jsonschema_description:"the audit path from the entry to the attested root (RFC 6962)"`

@@ -25,6 +25,12 @@ func followBundleDocuments(
 		return trusted, nil
 	}
 
+	// Compare like with like: a header's markets and voters are not read.
+	header, _ := federation.Header(trusted.Canonical())
+	trusted, err := federation.ParseHeader(header)
+	if err != nil {
+		return nil, err
+	}
 	client := NewClient(trusted)
 
 	// Verify every link, even between documents that are older than the trusted one. Otherwise that part of a bundle

@@ -117,7 +117,7 @@ func (b *Bundle) Chain() *AnchorChain { return &AnchorChain{b.Certificate, b.Doc
 // Marshal returns the chain, which links a root federation's certificate to a descendant's, as canonical JSON. It
 // returns an error if [ParseAnchorChain] would reject the result.
 func (c *AnchorChain) Marshal() ([]byte, error) {
-	text := append(c.appendCertificateAndDocuments(c.appendAnchors([]byte("{"))), '}')
+	text := append(c.appendCertificateAndDocuments(c.appendAnchors([]byte("{")), nil), '}')
 	if _, err := ParseAnchorChain(text); err != nil {
 		return nil, fmt.Errorf("encode anchor chain: %w", err)
 	}

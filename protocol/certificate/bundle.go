@@ -42,6 +42,9 @@ type Bundle struct {
 	Result      *Included           // the step that ended the entry's call, or nil
 	// Attachments holds the envelope's attachments that the bundle's creator chose to disclose, and the request text.
 	Attachments []attachment.Attachment
+	// Constitution is the one that the entry's proof names, in canonical form, or nil. With it, a verifier can repeat
+	// the leader's analysis.
+	Constitution []byte
 	// Documents is the chain from an earlier federation document to the one that the certificate references. The first
 	// element has no signatures. Documents may be empty; see [Bundle.EnsureDocument].
 	Documents []entry.Adoption
@@ -68,7 +71,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 		data = append(attachment.AppendList(append(data, `"attachments":`...), b.Attachments), ',')
 	}
 
-	data = b.Chain().appendCertificateAndDocuments(data)
+	data = b.Chain().appendCertificateAndDocuments(data, b.Constitution)
 	data = append(data, `,"entry":`...)
 	data = append(data, b.Entry.Data...)
 	data = strconv.AppendInt(append(data, `,"format":`...), bundleFormat, 10)
@@ -107,9 +110,20 @@ func (c *AnchorChain) appendAnchors(data []byte) []byte {
 	return append(data[:len(data)-1], "],"...)
 }
 
-// EnsureDocument adds doc to a bundle without documents, if the certificate references doc and it fits. A tool call's
-// bundle needs it: a verifier repeats the leader's analysis under the call's constitution, but may have only a later
-// document.
+// AddConstitution adds the constitution of doc, if the call names it and it fits. A verifier repeats the leader's
+// analysis under that constitution, but may have only another document.
+func (b *Bundle) AddConstitution(call *entry.Entry, doc *federation.Document) {
+	size := len(doc.CanonicalConstitution())
+	for i := range b.Documents {
+		size += len(b.Documents[i].Document)
+	}
+	if size <= DocumentsBytesMax && call.Envelope.Payload.PolicyHash == doc.PolicyHash() {
+		b.Constitution = doc.CanonicalConstitution()
+	}
+}
+
+// EnsureDocument adds doc to a bundle without documents, if the certificate references doc and it fits. With it, a
+// verifier can use an earlier document that has the same keys.
 func (b *Bundle) EnsureDocument(doc *federation.Document) {
 	if len(b.Documents) > 0 {
 		return
@@ -119,21 +133,28 @@ func (b *Bundle) EnsureDocument(doc *federation.Document) {
 	if err != nil || point.DocumentDigest != doc.Digest() {
 		return
 	}
-	if text := doc.Canonical(); len(text) <= DocumentsBytesMax {
-		b.Documents = []entry.Adoption{{Version: doc.Version, Document: text}}
+
+	header := entry.Adoption{Version: doc.Version, Document: doc.Canonical()}.Header()
+	if len(header.Document) <= DocumentsBytesMax {
+		b.Documents = []entry.Adoption{header}
 	}
 }
 
 // appendCertificateAndDocuments appends the JSON fields "certificate" and "documents", the chain of federation
 // documents that leads to the certificate's keys, without a trailing comma.
-func (c *AnchorChain) appendCertificateAndDocuments(data []byte) []byte {
+// A constitution, unless it is nil, sorts between them.
+func (c *AnchorChain) appendCertificateAndDocuments(data, constitution []byte) []byte {
 	data = pci.AppendString(append(data, `"certificate":`...), string(c.Certificate))
+	if constitution != nil {
+		data = append(append(data, `,"constitution":`...), constitution...)
+	}
 	data = append(data, `,"documents":[`...)
 	for i := range c.Documents {
 		if i > 0 {
 			data = append(data, ',')
 		}
-		data = c.Documents[i].AppendCanonical(data)
+		header := c.Documents[i].Header()
+		data = header.AppendCanonical(data)
 	}
 
 	return append(data, ']')
@@ -185,6 +206,12 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	b := chain.Bundle(entry)
 	b.Approval = readOptionalIncluded(o, "approval")
 	b.Result = readOptionalIncluded(o, "result")
+	if body, ok := o.Any("constitution"); ok {
+		if body.Kind() != pci.ObjectKind {
+			o.Failf("field constitution must be an object")
+		}
+		b.Constitution = body.AppendCanonical(nil)
+	}
 	if o.Has("state") {
 		b.State = readSessionProof(o.Object("state"), b.Entry.Index)
 	}
@@ -202,7 +229,12 @@ func ParseBundle(data []byte) (*Bundle, error) {
 func readAnchorChain(o *pci.Object) *AnchorChain {
 	c := &AnchorChain{Certificate: []byte(o.Text("certificate", NoteBytesMax))}
 	for _, e := range o.Array("documents", documentsMax) {
-		c.Documents = append(c.Documents, entry.ReadAdoption(o.Element("documents", e)))
+		a := entry.ReadAdoption(o.Element("documents", e))
+		a.IsHeader = true
+		if a.Decision != nil {
+			a.Decision.Digest = federation.DigestOfHeader(a.Document)
+		}
+		c.Documents = append(c.Documents, a)
 
 		// The regions sign the round's value, but not its JSON text.
 		rejectMinusZero(o, e, "round")

@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -37,8 +36,8 @@ type Call struct {
 	// PolicyHash identifies the constitution that the region applied. It is empty if the FATE gate did not evaluate the
 	// call.
 	PolicyHash string `json:"policy_hash,omitempty"`
-	// Document has that constitution. It is nil unless it is the trusted document, or in the bundle.
-	Document *federation.Document `json:"-"`
+	// Constitution is that constitution in canonical form, or nil if the bundle does not include it.
+	Constitution []byte `json:"-"`
 	// Result is the result reported by the agent (see [entry.ResultOf]), [NotReported] or [NotIncluded]. It is empty if
 	// the region did not allow the call, unless the agent reported a result anyway.
 	Result string `json:"result,omitempty"`
@@ -253,20 +252,6 @@ func (v *bundleVerifier) checkResult() (string, error) {
 		resultEntry.Index, resultEntry.Envelope.Sender.PublicKey), nil
 }
 
-// findDocumentByPolicy returns a federation document whose constitution has the given hash, or nil. The hash
-// authenticates the constitution, so any document in the bundle will do, even an unverified one.
-func (v *bundleVerifier) findDocumentByPolicy(policyHash string) *federation.Document {
-	if v.doc.PolicyHash() == policyHash {
-		return v.doc
-	}
-	for i := range v.documents {
-		if document, err := v.documents[i].Parse(); err == nil && document.PolicyHash() == policyHash {
-			return document
-		}
-	}
-	return nil
-}
-
 // provenCall returns what the bundle proves about the entry's tool call, or nil if the entry has none. All verification
 // steps must have passed.
 func (v *bundleVerifier) provenCall() *Call {
@@ -290,7 +275,7 @@ func (v *bundleVerifier) provenCall() *Call {
 	// proof that was denied earlier can claim any policy hash.
 	if recorded.Outcome.Fate != nil {
 		call.PolicyHash = payload.PolicyHash
-		call.Document = v.findDocumentByPolicy(payload.PolicyHash)
+		call.Constitution = v.bundle.Constitution
 	}
 	if v.resultEntry != nil {
 		call.ResultIndex = v.resultEntry.Index

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -382,7 +383,7 @@ func (in Included) verifyInclusion(c *checkpoint.Checkpoint) error {
 // parseEntry parses the entry, and checks that its region, index and time agree with its position under checkpoint c.
 // If the entry reports a head, the hash of the session node that it created, that must be the digest of its proof.
 func (in Included) parseEntry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
-	e, err := entry.Parse(in.Data)
+	e, err := entry.ParseOpen(in.Data)
 	switch {
 	case err != nil:
 		return nil, err
@@ -404,6 +405,12 @@ func (v *bundleVerifier) checkEntry() (string, error) {
 	e, err := v.bundle.Entry.parseEntry(v.report.Checkpoint)
 	if err != nil {
 		return "", err
+	}
+
+	if body := v.bundle.Constitution; body != nil {
+		if e.Envelope == nil || e.Envelope.Payload.PolicyHash != fmt.Sprintf("%x", constitution.DigestOf(body)) {
+			return "", errors.New("the constitution in the bundle is not the one that the proof names")
+		}
 	}
 
 	v.report.Entry = e

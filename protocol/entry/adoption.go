@@ -19,6 +19,7 @@ var ErrRestart = errors.New("the federation was restarted without some of its re
 type Adoption struct {
 	Version  int64
 	Document []byte               // canonical form
+	IsHeader bool                 // Document is only a [federation.Header], as in a bundle
 	Decision *federation.Decision // decision of the regions; nil if an operator adopted the document
 	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
 }
@@ -65,11 +66,23 @@ func (a *Adoption) CheckStep(prev *federation.Document, isPinned bool) (*federat
 // Parse returns the adoption's federation document, which must be exactly the bytes that its digest covers. In
 // contrast, [federation.Parse] also accepts other encodings, such as an empty field in place of a missing one.
 func (a *Adoption) Parse() (*federation.Document, error) {
-	d, err := federation.Parse(a.Document)
+	parse := federation.Parse
+	if a.IsHeader {
+		parse = federation.ParseHeader
+	}
+
+	d, err := parse(a.Document)
 	if err == nil && !d.HasCanonicalForm(a.Document) {
 		return nil, errors.New("not in canonical form")
 	}
 	return d, err
+}
+
+// Header returns the adoption with only the header of its document, as in a bundle.
+func (a Adoption) Header() Adoption {
+	a.Document, _ = federation.Header(a.Document)
+	a.IsHeader = true
+	return a
 }
 
 // AppendCanonical appends the adoption as a JSON object: the federation document, and either the regions' decision or

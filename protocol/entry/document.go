@@ -121,7 +121,10 @@ func (a *DocumentAction) CheckRestart(region string, prev, next *federation.Docu
 		_, stays := next.Region(name)
 		return stays
 	})
-	changesMore := len(a.Removals) > 0 || prev.Without(removed...).Digest() != next.Digest()
+
+	// A copy encodes only the fields that this release knows, like the result of Without. A header may have more.
+	known := *next
+	changesMore := len(a.Removals) > 0 || prev.Without(removed...).Digest() != known.Digest()
 	if len(removed) == 0 || slices.Contains(removed, region) || changesMore {
 		return fmt.Errorf("a restart must remove regions other than %q from version %d, and change nothing else",
 			region, prev.Version)

@@ -120,12 +120,16 @@ func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
 const jsonNull = "null"
 
 // Parse parses the data of a leaf. It accepts only the canonical form, and only known versions and kinds.
-func Parse(data []byte) (*Entry, error) { return parseEntry(data, true) }
+func Parse(data []byte) (*Entry, error) { return parseEntry(data, true, false) }
+
+// ParseOpen is like [Parse] but ignores what a later release may add without a new version: see "Later releases" in
+// docs/spec/protocol.md. It is only for the entries in a bundle. The result may not encode to data again.
+func ParseOpen(data []byte) (*Entry, error) { return parseEntry(data, true, true) }
 
 // ParseForReplay is like [Parse] but is intended for a state machine that replays the entry. For a session's
 // transition, the most common entry, it leaves the outcome empty and does not check the canonical form, because the
 // state machine recomputes the whole entry and compares it with data byte for byte.
-func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false) }
+func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false, false) }
 
 // cutEnvelope decodes the signed envelope in an entry's JSON, and returns the rest of the entry with null in the
 // envelope's place. That avoids parsing the envelope twice. If there is no valid envelope, it returns nil and the whole
@@ -146,13 +150,22 @@ func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 // parseEntry implements [Parse] and [ParseForReplay]. If needsOutcome is false and the entry is a session's transition,
 // it neither decodes the outcome nor checks that data is canonical, because a replay recomputes the entry and compares
 // the bytes.
-func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
-	envelope, rest := cutEnvelope(data)
+func parseEntry(data []byte, needsOutcome, isOpen bool) (*Entry, error) {
+	var envelope *pci.Envelope
+	rest := data
+	if !isOpen { // an unknown field before the envelope may contain another one
+		envelope, rest = cutEnvelope(data)
+	}
+
 	v, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})
 	if err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
-	o := pci.ReadObject(v)
+	read := pci.ReadObject
+	if isOpen {
+		read = pci.ReadOpenObject
+	}
+	o := read(v)
 	if ver := o.Int("v"); ver != entryVersion {
 		o.Failf("unsupported entry version %d (this binary supports version %d): "+
 			"a newer version of bizra may be able to read it",
@@ -187,7 +200,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 			return nil, fmt.Errorf("decode entry: envelope: %w", err)
 		}
 	}
-	if withOutcome && !bytes.Equal(e.AppendCanonical(make([]byte, 0, len(data))), data) {
+	if withOutcome && !isOpen && !bytes.Equal(e.AppendCanonical(make([]byte, 0, len(data))), data) {
 		return nil, fmt.Errorf("decode entry: not in canonical form")
 	}
 	return &e, nil

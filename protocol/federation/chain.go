@@ -5,15 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/zeebo/blake3"
-
 	"github.com/bizra/bizra/pci"
 )
-
-// DigestOf returns the digest of a federation document in canonical form, without parsing it.
-func DigestOf(canonical []byte) [32]byte {
-	return blake3.Sum256(append([]byte(documentDomain), canonical...))
-}
 
 // Next returns a copy of the federation document d as its next version, linked to d by its digest. The caller may
 // modify the copy.
@@ -26,6 +19,7 @@ func (d *Document) Next() *Document {
 		Regions:      slices.Clone(d.Regions),
 		LastRemoval:  d.LastRemoval,
 		LastRestart:  d.LastRestart,
+		hashJSON:     d.hashJSON,
 	}
 
 	for i := range next.Regions {

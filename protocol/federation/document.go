@@ -34,7 +34,6 @@ const (
 	documentDepthMax = 9 // one more than a constitution's
 	documentDomain   = "bizra-federation-v1:"
 	documentFormat   = 1
-	marketFormat     = 2 // if a region has a market
 	keyHexBytes      = 64
 )
 
@@ -136,6 +135,7 @@ type Document struct {
 	Regions      []Region        // sorted by name
 	LastRemoval  int64           // the last version that removed a region; 0 if none did. See [Document.KeysSince]
 	LastRestart  int64           // the last version that did so without a quorum; 0 if none did
+	hashJSON     []byte          // the constitution's hash; nil unless the document is from [ParseHeader]
 	cache        *canonicalCache // nil unless the document was parsed
 }
 
@@ -244,12 +244,13 @@ func (r *Region) Keys() []Key {
 // IsOperator reports whether key belongs to one of the region's operators.
 func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, key) }
 
-// Digest returns the federation document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
+// Digest returns the federation document's digest: BLAKE3-256("bizra-federation-v1:" ‖ [Header]).
 func (d *Document) Digest() [32]byte {
 	if d.hasOwnCache() {
 		return d.cache.digest
 	}
-	return DigestOf(d.Canonical())
+	header, _ := Header(d.Canonical())
+	return DigestOfHeader(header)
 }
 
 // Thresholds is like [constitution.Constitution.PCI], but encodes and hashes the constitution of a parsed document only
@@ -282,7 +283,10 @@ func (d *Document) Canonical() []byte {
 	if d.hasOwnCache() {
 		return d.cache.canonical
 	}
-	constitutionJSON := d.Constitution.Canonical()
+	constitutionJSON := d.hashJSON
+	if constitutionJSON == nil {
+		constitutionJSON = d.Constitution.Canonical()
+	}
 	return pci.AppendObject(nil, func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
 }
 
@@ -292,12 +296,11 @@ func (d *Document) Canonical() []byte {
 func (d *Document) fields(fields *pci.Fields, constitutionJSON *[]byte) {
 	fields.Raw("constitution", constitutionJSON)
 
-	// This is the value to write. When reading, Int overwrites it, and it is checked once the regions are known.
-	format := d.requiredFormat()
+	format := int64(documentFormat)
 	fields.Int("format", &format)
-	if format != documentFormat && format != marketFormat {
-		fields.Failf("unsupported federation document format %d (this binary supports formats %d and %d); "+
-			"a newer version of bizra may be able to read it", format, documentFormat, marketFormat)
+	if format != documentFormat {
+		fields.Failf("unsupported federation document format %d (this binary supports format %d); "+
+			"a newer version of bizra may be able to read it", format, documentFormat)
 	}
 
 	if d.LastRemoval != 0 || fields.Has("last_removal") {
@@ -321,12 +324,6 @@ func (d *Document) fields(fields *pci.Fields, constitutionJSON *[]byte) {
 
 	pci.List(fields, "regions", &d.Regions, RegionsMax, (*Region).fields)
 	fields.Int("version", &d.Version)
-
-	// A document has only one canonical form, which uses the lowest format that supports its content.
-	if d.requiredFormat() != format {
-		fields.Failf("the document has format %d, not %d: format %d is for documents in which a region has a market",
-			d.requiredFormat(), format, marketFormat)
-	}
 }
 
 // HasCanonicalForm reports whether d is the result of calling [Parse] on the given canonical encoding.
@@ -340,6 +337,9 @@ func (d *Document) HasCanonicalForm(canonical []byte) bool {
 func (r *Region) historyFields(m *pci.Fields) {
 	if len(r.FormerLogKeys) > 0 || m.Has("former_log_keys") {
 		pci.List(m, "former_log_keys", &r.FormerLogKeys, FormerKeysMax, (*FormerKey).fields)
+		if len(r.FormerLogKeys) == 0 && m.IsOpen() { // otherwise, encoding the document again drops it
+			m.Failf("former_log_keys must be omitted if empty")
+		}
 	}
 	if r.Generation > 0 || m.Has("generation") {
 		m.Int("generation", &r.Generation)
@@ -365,14 +365,18 @@ func (r *Region) fields(fields *pci.Fields) {
 	fields.Hex("cosign_key", r.CosignKey[:])
 	r.historyFields(fields)
 	fields.Hex("log_key", r.LogKey[:])
-	if len(r.Logins) > 0 || fields.Has("logins") {
+
+	forNodes := !fields.IsOpen() // a verifier of bundles reads neither logins, nor markets, nor voters
+	if len(r.Logins) > 0 || (forNodes && fields.Has("logins")) {
 		pci.List(fields, "logins", &r.Logins, OperatorsMax, (*Login).fields)
 		if len(r.Logins) == 0 {
 			fields.Failf("logins must be omitted if empty")
 		}
 	}
 
-	pci.Optional(fields, "market", &r.Market, marketFields)
+	if forNodes {
+		pci.Optional(fields, "market", &r.Market, marketFields)
+	}
 	fields.Text("name", &r.Name, nameBytesMax)
 	keyFields(fields, "operators", &r.Operators, OperatorsMax)
 	if r.OperatorsNeeded > 1 || fields.Has("operators_needed") {
@@ -393,7 +397,9 @@ func (r *Region) fields(fields *pci.Fields) {
 		}
 	}
 
-	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).fields)
+	if forNodes {
+		pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).fields)
+	}
 }
 
 // keyFields reads or writes the named JSON field, an array of at most countMax keys in hexadecimal.
@@ -538,7 +544,10 @@ func (d *Document) checkExceptConstitution() error {
 	}
 
 	keyRoles := map[Key]string{}
-	voterNames := map[string]bool{}
+	var voterNames map[string]bool // stays nil for a header, whose voters are not read
+	if d.hashJSON == nil {
+		voterNames = map[string]bool{}
+	}
 	for i := range d.Regions {
 		r := &d.Regions[i]
 		if i > 0 && d.Regions[i-1].Name >= r.Name {
@@ -682,7 +691,7 @@ func (r *Region) checkLogins(claim claimKeyFunc) error {
 // checkVoters validates the region's 1, 3 or 5 bootstrap voters. It passes their keys to claim, which rejects a key
 // that has another role, and adds their names to voterNames.
 func (r *Region) checkVoters(voterNames map[string]bool, claim claimKeyFunc) error {
-	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
+	if n := len(r.Voters); voterNames != nil && n != 1 && n != 3 && n != 5 {
 		return fmt.Errorf("has %d voters, but a region must be created with 1, 3 or 5", n)
 	}
 

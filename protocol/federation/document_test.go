@@ -31,15 +31,15 @@ func TestDocument_RoundTrip(t *testing.T) {
 	}
 }
 
-// TestParse_ReadsMarket checks that only documents with a market use format 2.
+// TestParse_ReadsMarket checks that a market does not raise the format.
 func TestParse_ReadsMarket(t *testing.T) {
-	for format, d := range map[string]*federation.Document{
-		`"format":1,`: fsmtest.New(2, 1).Document,
-		`"format":2,`: fsmtest.New(2, 1, fsmtest.Market).Document,
+	for hasMarket, d := range map[bool]*federation.Document{
+		false: fsmtest.New(2, 1).Document,
+		true:  fsmtest.New(2, 1, fsmtest.Market).Document,
 	} {
 		text := string(d.Canonical())
 		again, err := federation.Parse([]byte(text))
-		if err != nil || again.Digest() != d.Digest() || !strings.Contains(text, format) || strings.Contains(text, "market") != strings.Contains(format, "2") {
+		if err != nil || again.Digest() != d.Digest() || !strings.Contains(text, `"format":1,`) || strings.Contains(text, "market") != hasMarket {
 			t.Errorf("%s read again as %+v: %v", text, again, err)
 		}
 	}
@@ -162,11 +162,6 @@ func TestParse_RejectsInvalidDocuments(t *testing.T) {
 			"nonce window too short",
 			change(func(d *federation.Document) { d.Constitution.Thresholds.NonceWindowMillis = 240_000 }),
 			"nonce_window_ms",
-		},
-		{"format 2 without a market", strings.Replace(good, `"format":1`, `"format":2`, 1), "has format 1, not 2"},
-		{
-			"market of format 1", strings.Replace(change(fsmtest.Market), `"format":2`, `"format":1`, 1),
-			"has format 2, not 1",
 		},
 		{
 			"market without credits",

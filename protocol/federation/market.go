@@ -58,14 +58,3 @@ func validateMarket(rules *market.Rules) error {
 	}
 	return nil
 }
-
-// requiredFormat returns the lowest format number that supports the federation document's content. A region's compute
-// market raises it, so that binaries without market support reject the document.
-func (d *Document) requiredFormat() int64 {
-	for i := range d.Regions {
-		if d.Regions[i].Market != nil {
-			return marketFormat
-		}
-	}
-	return documentFormat
-}

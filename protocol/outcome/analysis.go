@@ -169,7 +169,7 @@ func effectsField(m *pci.Fields, name string, effects *[]effect.Effect, countMax
 
 	pci.List(m, name, effects, countMax, EffectFields)
 	for _, listed := range *effects {
-		if err := listed.Validate(); err != nil {
+		if err := listed.Validate(); err != nil && !m.IsOpen() {
 			m.Failf("%s: %v", name, err)
 		}
 	}

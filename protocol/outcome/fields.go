@@ -167,7 +167,7 @@ func (r *RuleDecision) fields(fields *pci.Fields) {
 	fields.Text("decision", (*string)(&r.Verdict), tokenBytesMax)
 	if r.Effect != (effect.Effect{}) || fields.Has("effect") {
 		fields.Object("effect", func(fields *pci.Fields) { EffectFields(&r.Effect, fields) })
-		if err := r.Effect.Validate(); err != nil {
+		if err := r.Effect.Validate(); err != nil && !fields.IsOpen() {
 			fields.Failf("outcome.ruling.effect: %v", err)
 		}
 	}

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"math"
 
@@ -15,9 +16,11 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 )
 
-// addCall adds the federation document, the approval and the result of a bundle's call, as far as the backup of size
+// addCall adds the constitution, the approval and the result of a bundle's call, as far as the backup of size
 // entries has them. A backup has no state with which to prove that a call has no result.
-func (d Dir) addCall(b *certificate.Bundle, doc *federation.Document, tiles *audit.Tiles, size int64) error {
+func (d Dir) addCall(
+	ctx context.Context, b *certificate.Bundle, doc *federation.Document, tiles *audit.Tiles, size int64,
+) error {
 	recorded, err := audit.ParseEntry(b.Entry.Data)
 	if err != nil {
 		return err
@@ -29,6 +32,7 @@ func (d Dir) addCall(b *certificate.Bundle, doc *federation.Document, tiles *aud
 
 	if recorded.IsCall() {
 		b.EnsureDocument(doc)
+		b.AddConstitution(recorded, d.findPolicy(ctx, doc, recorded.Envelope.Payload.PolicyHash))
 	}
 	if grant := recorded.Grant(); grant != 0 && grant >= start.First {
 		if b.Approval, err = includeWithProof(tiles, grant); err != nil {
@@ -44,6 +48,20 @@ func (d Dir) addCall(b *certificate.Bundle, doc *federation.Document, tiles *aud
 		b.Result, err = includeWithProof(tiles, end)
 	}
 	return err
+}
+
+// findPolicy returns doc or the latest of its predecessors whose constitution has the given hash. If the backup has
+// none, it returns another document.
+func (d Dir) findPolicy(ctx context.Context, doc *federation.Document, hash string) *federation.Document {
+	for doc.PolicyHash() != hash && doc.Version > 1 {
+		text, _ := d.DocumentText(ctx, fmt.Sprintf("%x", doc.Previous)) // a backup may begin after it
+		previous, err := federation.Parse(text)
+		if err != nil || previous.Digest() != doc.Previous {
+			break
+		}
+		doc = previous
+	}
+	return doc
 }
 
 // includeWithProof returns an entry with its inclusion proof.

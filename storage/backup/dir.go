@@ -421,7 +421,7 @@ func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.I
 	if b.Entry.Path, err = tiles.InclusionPath(entry.Index); err != nil {
 		return nil, err
 	}
-	if err := d.addCall(&b, doc, tiles, verified.Checkpoint().Size); err != nil {
+	if err := d.addCall(ctx, &b, doc, tiles, verified.Checkpoint().Size); err != nil {
 		return nil, err
 	}
 	return b.Marshal()

@@ -27,7 +27,8 @@ func (t *Trust) Digest() string {
 // NewTrust parses a federation document and checks it against a digest of 64 hex digits. Pass an empty digest only if
 // you trust the document's source. Errors match [ErrDocument].
 func NewTrust(document []byte, digest string) (*Trust, error) {
-	doc, err := federation.Parse(document)
+	header, _ := federation.Header(document) // a later release's constitution need not be understood
+	doc, err := federation.ParseHeader(header)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDocument, err)
 	}

@@ -61,6 +61,9 @@ func (t *Trust) RequireProof(bundle []byte, want Expected) (key string, err erro
 func checkDecision(report *certificate.BundleReport, want *Expected) error {
 	recorded := report.Entry
 	age := time.Since(time.UnixMilli(recorded.ClockMillis()))
+	isChecked := recorded.Analysis != nil &&
+		slices.Contains([]outcome.Gap{"", outcome.GapDirectories, outcome.GapDisk}, recorded.Analysis.Gap)
+	approval := cmp.Or(recorded.Outcome.Ruling, &outcome.RuleDecision{}).Approval
 	switch {
 	case report.Call == nil:
 		return errors.New("the entry is not a tool call")
@@ -69,10 +72,11 @@ func checkDecision(report *certificate.BundleReport, want *Expected) error {
 	case !report.Attested() && !want.AllowUnattested:
 		return errors.New("no other region has attested the call, because the federation has only one: " +
 			"to trust that region's owner, set AllowUnattested")
-	case recorded.Analysis == nil || recorded.Analysis.Gap == outcome.GapUnreadable:
+	case !isChecked:
 		return errors.New("the region did not check the arguments: add the tool to `disclose` in the constitution")
-	case report.Approval != nil && report.Approval.Kind == outcome.ApprovalPrompt:
-		return errors.New("the call was approved at a prompt, which anybody with the agent's key can claim")
+	case !slices.Contains([]string{"", outcome.ApprovalSigned, outcome.ApprovalStanding}, approval):
+		return fmt.Errorf("the call's approval is %q, not a signature, so anybody with the agent's key may claim it",
+			approval)
 	case age > want.MaxAge:
 		return fmt.Errorf("the call is %v old, and the maximum age is %v", age.Round(time.Second), want.MaxAge)
 	case age.Abs() > want.MaxAge:

@@ -1,6 +1,7 @@
 package verify_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -14,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/mod/sumdb/tlog"
+
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/guard/leaderanalysis"
@@ -21,9 +24,11 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -99,6 +104,25 @@ func (s refundRegion) refundBundle(agent *fsmtest.Sender, key string, changes ma
 	return string(encoded)
 }
 
+// edited returns a bundle as a later release might write it: with another entry, which a quorum has certified.
+func (s refundRegion) edited(text, old, replacement string) string {
+	bundle := check.Must(certificate.ParseBundle([]byte(text)))
+	if !bytes.Contains(bundle.Entry.Data, []byte(old)) {
+		s.t.Fatalf("there is no %s in %s", old, bundle.Entry.Data)
+	}
+	changed := bytes.Replace(bundle.Entry.Data, []byte(old), []byte(replacement), 1)
+	bundle.Entry.Data = check.Must(pci.Parse(changed, pci.Limits{DepthMax: pci.DepthMax + 1})).AppendCanonical(nil)
+
+	// The entry is the last of its tree, so all siblings are on its left.
+	point := check.Must(checkpoint.ParseUnverified(bundle.Certificate))
+	point.Root = merkle.LeafHash(bundle.Entry.Data)
+	for _, sibling := range bundle.Entry.Path {
+		point.Root = tlog.NodeHash(sibling, point.Root)
+	}
+	bundle.Certificate = testregion.Certify(s.t, s.Fed, point)
+	return string(check.Must(bundle.Marshal()))
+}
+
 // register returns an attended agent that an operator has registered.
 func (s refundRegion) register(id string) *fsmtest.Sender {
 	return s.registerSender(s.Fed.Agent(id, s.Now))
@@ -168,7 +192,6 @@ func makePermissions(t *testing.T) permissions {
 		"recorded":    four.refundBundle(bot, signedKey, map[string]any{"to": "suspended"}),
 		"prompt":      four.refundBundle(bot, signedKey, prompted),
 		"no key":      four.refundBundle(bot, signedKey, map[string]any{"meta": map[string]any{}}),
-		"inline key":  four.refundBundle(bot, signedKey, map[string]any{"meta": map[string]any{"key": signedKey}}),
 		"short key":   four.refundBundle(bot, "ab", nil),
 		"large ID":    four.refundBundle(bot, signedKey, map[string]any{"input": map[string]any{"amount": 1, "id": 1<<53 + 1}}),
 		"imitation":   four.refundBundle(imitate("shop"), signedKey, nil),
@@ -184,6 +207,11 @@ func makePermissions(t *testing.T) permissions {
 		"unreadable": four.refundBundle(bot, signedKey, map[string]any{"tool": "credit", "input": ""}),
 	}
 	bundles["another key"] = strings.Replace(bundles["allowed"], signedKey, strings.Repeat("ba", 32), 1)
+	bundles["new field"] = four.edited(bundles["allowed"], `"kind":"proof"`, `"kind":"proof","cost":{"cents":1}`)
+	bundles["new tier"] = four.edited(bundles["allowed"], `"tier":"`, `"tier":"x`)
+	bundles["new version"] = four.edited(bundles["allowed"], `"v":1`, `"v":2`)
+	bundles["new gap"] = four.edited(bundles["allowed"], `"guard":`, `"gap":"encrypted","guard":`)
+	bundles["new approval"] = four.edited(bundles["prompt"], `"approval":"prompt","approver"`, `"approval":"voice","approver"`)
 	bundles["changed policy"], bundles["changed keys"] = bundlesAfterPolicyChanges(t)
 
 	return permissions{
@@ -219,6 +247,8 @@ func listPermissions() (cases []permission) {
 	add("a workstation's agent", "workstation", "", agent("mac.python"))
 	add("an instance", "instance", "", func(p *permission) { p.Document, p.Agent, p.Tool = "pods", "pods", "credit" })
 	add("a document from before many policies", "changed policy", "", nil)
+	add("an entry with an unknown field", "new field", "", nil)
+	add("an unknown value of a field that is not read", "new tier", "", nil)
 	add("an opt-out", "alone", "", func(p *permission) { p.Document, p.AllowUnattested = "one", true })
 
 	add("a single region", "alone", "nattested", func(p *permission) { p.Document = "one" })
@@ -226,6 +256,9 @@ func listPermissions() (cases []permission) {
 	add("a denied call", "denied", "was denied", arguments(`{"order":"A-1","amount":9000}`))
 	add("a recorded call", "recorded", "was recorded", nil)
 	add("a prompt approval", "prompt", "prompt", arguments(`{"order":"A-1","amount":900}`))
+	add("an unknown kind of approval", "new approval", "voice", arguments(`{"order":"A-1","amount":900}`))
+	add("an unknown gap", "new gap", "did not check the arguments", nil)
+	add("an unknown version", "new version", "entry", nil)
 	add("a private input", "private", "did not check the arguments", credit)
 	add("an unreadable input", "unreadable", "did not check the arguments", credit)
 	add("an old call", "allowed", "maximum age", func(p *permission) { p.MaxAgeSeconds = 1 })
@@ -244,7 +277,6 @@ func listPermissions() (cases []permission) {
 	add("true for 1", "large ID", "different arguments", arguments(`{"amount":true,"id":9007199254740993}`))
 	add("a rounded number", "large ID", "different arguments", arguments(`{"amount":1,"id":9007199254740992}`))
 	add("no key", "no key", "no idempotency key", nil)
-	add("a key that is no attachment", "inline key", "no idempotency key", nil)
 	add("a short key", "short key", "no idempotency key", nil)
 	add("a key that is not signed", "another key", "was modified", nil)
 	return cases

@@ -14,6 +14,7 @@ import pytest
 from bizra import _forms
 from bizra._canonical import canonical, envelope_digest, hash_without, parse, text_digest
 from bizra._documents import check_signature
+from bizra._ed25519 import signed_by
 from bizra.verify import NotValid, require_proof, verify
 
 ROOT = Path(__file__).parents[3]
@@ -33,7 +34,13 @@ def test_bundles(case: dict[str, Any]) -> None:
         got = "", verify(case["bundle"], BUNDLES["documents"][case["document"]], ledger=case.get("ledger")).attested
     except NotValid as error:
         got = error.step, False
-    assert got == (("signature", False) if case.get("zip215") else (case["fails"], case["attested"]))
+    assert got == (case["fails"], case["attested"])
+
+
+def test_signatures_get_the_verdicts_of_a_region() -> None:
+    for case in vectors("signatures.json")["cases"]:
+        signed = case["key"], bytes.fromhex(case["message"]), bytes.fromhex(case["signature"])
+        assert (signed_by(*signed, zip215=True), signed_by(*signed)) == (case["proof"], case["other"]), case["name"]
 
 
 @pytest.mark.parametrize("case", [case for case in BUNDLES["cases"] if "proves" in case], ids=lambda case: case["name"])
@@ -104,12 +111,6 @@ def test_envelopes() -> None:
 
 def test_digest_of_a_text_is_that_of_the_guide() -> None:
     assert canonical(text_digest(bytes(range(32)), "Ada asked for it")) in (ROOT / "docs/spec/envelope.md").read_bytes()
-
-
-def test_words_of_effects_are_those_of_the_region() -> None:
-    source = (ROOT / "governance/effect/vocabulary.go").read_text()
-    for field, go_type in ("does", "Verb"), ("what", "Noun"), ("where", "Place"):
-        assert _forms._EFFECT[field] == "|".join(re.findall(go_type + r' = "(\w+)"', source))
 
 
 def test_record_says_what_is_proven() -> None:

@@ -6,9 +6,9 @@ import { checkEnd, checkGrant, checkRequest, provenApproval, provenCall, splitRe
 import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
 import { checkSignature, checkAttachments, readEffects, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
-import { adoption, follow, hasSameKeys, isLaterWithSameKeys, readDocument } from "./verify/federation.js";
+import { adoption, follow, hasSameKeys, headerOf, isLaterWithSameKeys, policyHash, readDocument } from "./verify/federation.js";
 import { checkPermission, type Expected } from "./verify/permission.js";
-import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
+import { anyObject, attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
 
 export type { Approval, Call, Expected, Level };
 export type { Effect, Session, Tip } from "./verify/entry.js";
@@ -69,7 +69,7 @@ export interface Proved {
 const base64 = (min: number, max: number) => where(form("base64", (v) => typeof v === "string" ? fromBase64(v) : undefined), `${min} to ${max} bytes`, (b) => b.length >= min && b.length <= max);
 const bundleForm = object({
   format: int(2n, 2n), certificate: text(513 + 100 * 256), documents: list(adoption, 256), anchors: optional(list(object(includedMembers), 7, 1)),
-  approval: optional(object(includedMembers)), result: optional(object(includedMembers)),
+  constitution: optional(anyObject), approval: optional(object(includedMembers)), result: optional(object(includedMembers)),
   ...includedMembers, attachments: optional(list(object({ salt: hex(32), text: text(64 << 10) }), 16)),
   state: optional(object({ chunk: base64(256, 256), record: base64(1, 64 << 10), path, rest: hex(32), root: hex(32) })),
 });
@@ -103,7 +103,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
   let name: StepName = "trust";
   const holds = (result: string) => steps.push({ name, result });
   try {
-    const trusted = readDocument(federation);
+    const trusted = readDocument(headerOf(federation));
     need((options.digest ?? trusted.digest) === trusted.digest, `digest ${trusted.digest} does not match the expected digest`);
     holds(`version ${trusted.version} of federation ${trusted.name}, with digest ${trusted.digest}`);
 
@@ -149,6 +149,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     name = "entry";
     const e = checkEntry(b, c), p = e.proof;
+    need(!b.constitution || policyHash(b.constitution) === p?.payload.policy_hash, "the constitution in the bundle is not the one that the proof names");
     const tool = p?.outcome.verdict && toolOf(e);
     const effects = p ? readEffects(p) : [];
 

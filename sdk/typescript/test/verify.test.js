@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import * as sdk from "bizra/verify";
-import { digestOf, signedProof, signedText } from "../dist/verify/crypto.js";
+import { digestOf, hexToBytes, signedProof, signedText } from "../dist/verify/crypto.js";
+import { headerOf } from "../dist/verify/federation.js";
 import { canonical, parse } from "../dist/verify/json.js";
 import { build, file } from "../page.js";
 
@@ -88,7 +89,7 @@ test("the path says what the protocol page says", () => {
 
 test("a document must have the digest that the caller expects", () => {
   const [bundle, document] = named("a proof, one region");
-  for (const [digest, fails] of [[digestOf(`bizra-federation-v1:${document}`), ""], ["0".repeat(64), "trust"], ["", "trust"]]) {
+  for (const [digest, fails] of [[digestOf(`bizra-federation-v1:${headerOf(document)}`), ""], ["0".repeat(64), "trust"], ["", "trust"]]) {
     assert.equal(verdict(sdk, bundle, document, { digest }).fails, fails, digest);
   }
 });
@@ -115,12 +116,9 @@ test("the canonical form agrees with the shared vectors", () => {
   for (const c of vectors("canonical").cases) assert.equal(canonical(parse(c.json, 1 << 20, 32)), c.canonical);
 });
 
-test("only the signature of a proof is verified with the cofactor", () => {
-  const neutral = `01${"00".repeat(31)}`, ofOrderTwo = `ec${"ff".repeat(30)}7f`, notReduced = `ee${"ff".repeat(30)}7f`, zero = "00".repeat(32);
-  const groupOrder = "edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010";
-  for (const [key, signature, ...want] of [[neutral, neutral + zero, true, true], [notReduced, neutral + zero, true, true],
-    [neutral, ofOrderTwo + zero, true, false], [neutral, notReduced + zero, true, false], [neutral, neutral + groupOrder, false, false]]) {
-    assert.deepEqual([signedProof(key, zero, signature), signedText(key, "text", signature)], want, `${key} ${signature}`);
+test("signatures get the verdicts of a region", () => {
+  for (const c of vectors("signatures").cases) {
+    assert.deepEqual([signedProof(c.key, c.message, c.signature), signedText(c.key, hexToBytes(c.message), c.signature)], [c.proof, c.other], c.name);
   }
 });
 

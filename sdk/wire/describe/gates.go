@@ -55,8 +55,11 @@ func Fate(decision *fate.Decision) string {
 
 	if !decision.HasMeasuredEthics() {
 		ethics := "not measured"
-		if decision.Scores.Ethics.Measured() {
+		switch score := decision.Scores.Ethics; {
+		case score.Measured() && score.By == fate.BySender:
 			ethics = "self-reported"
+		case score.Measured():
+			ethics = "from an unknown source"
 		}
 		return "FATE " + FateScore(decision) + "; ethics " + ethics
 	}

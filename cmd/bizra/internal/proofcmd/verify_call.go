@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/guard/leaderanalysis"
@@ -47,12 +48,20 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 
 	// A bundle does not have the region's own rules.
 	entry := found.Entry
-	policy := cmp.Or(found.Call.Document, doc).Constitution.Policy(nil)
+	included, _ := constitution.ParseCanonical(found.Call.Constitution) // nil if it is missing or from a later release
+	applied := cmp.Or(included, &doc.Constitution)
+	policy := applied.Policy(nil)
 	data := entry.Envelope.Payload.Data
 	signedMicros := entry.Envelope.TimestampMicros()
 	result, err := leaderanalysis.NewEngine().Replay(policy, data, found.Attachments, signedMicros, entry.Analysis)
 	if err != nil {
 		result = "NOT CONFIRMED: " + err.Error()
+	}
+
+	// Anyone can strip the constitution, and a match under other rules proves nothing.
+	isMatch := result == leaderanalysis.Confirmed || result == leaderanalysis.OtherRules
+	if isMatch && applied.PolicyHash() != found.Call.PolicyHash {
+		result = "NOT CONFIRMED: the call's constitution is not in the bundle, or this version cannot read it"
 	}
 
 	out := &entry.Outcome

@@ -9,8 +9,6 @@ from json.encoder import encode_basestring_ascii
 from typing import Any
 
 from blake3 import blake3
-from nacl.exceptions import BadSignatureError
-from nacl.signing import VerifyKey
 
 Object = dict[str, Any]
 
@@ -104,11 +102,3 @@ def text_digest(salt: bytes, text: str) -> Object:
     counts = Counter(text).values()
     entropy = -sum(n / len(text) * math.log(n / len(text), len(counts)) for n in counts) if len(counts) > 1 else 0
     return {"sha256": sha256(salt + text.encode()).hexdigest(), "length": len(text), "entropy": int(entropy * 100 + 0.5) / 100}
-
-
-def signed_by(key: str, message: bytes, signature: bytes) -> bool:
-    try:
-        VerifyKey(bytes.fromhex(key)).verify(message, signature)
-    except (BadSignatureError, ValueError):
-        return False
-    return True

@@ -5,36 +5,43 @@ from typing import Any
 from blake3 import blake3
 
 from . import _forms as forms
-from ._canonical import Object, canonical, envelope_digest, hash_without, need, signed_by
+from ._canonical import Object, canonical, envelope_digest, hash_without, need
+from ._ed25519 import signed_by
+
+
+def policy_hash(constitution: Object) -> str:
+    return blake3(b"bizra-constitution-v1:" + canonical(constitution)).hexdigest()
+
+
+def header(document: Object) -> Object:
+    """Returns a document with the hash of its constitution in place of that, as in a bundle."""
+    body = document.get("constitution")
+    return document | {"constitution": policy_hash(body)} if forms.is_object(body) else document
 
 
 class Document:
-    """A valid federation document."""
+    """A valid header of a federation document."""
 
     def __init__(self, value: Any) -> None:
         forms.check(value, forms.DOCUMENT, "document")
-        text = canonical(value, 9)
-        need(len(text) <= 1 << 20, "the federation document exceeds 1 MiB")
+        need(len(canonical(value, 9)) <= 1 << 20, "the federation document exceeds 1 MiB")
         self.name: str = value["name"]
         self.version: int = value["version"]
         self.previous: str | None = value.get("previous")
         self.last_removal: int = value.get("last_removal", 0)
         self.last_restart: int = value.get("last_restart", 0)
-        self.constitution: Object = value["constitution"]
-        self.digest = blake3(b"bizra-federation-v1:" + text).hexdigest()
+        self.constitution: str = value["constitution"]  # its hash
+        self.digest = blake3(b"bizra-federation-v1:" + canonical(value)).hexdigest()
         self.regions: dict[str, Object] = {region["name"]: region for region in value["regions"]}
         need(self.version <= 2**53 and (self.version == 1) == (self.previous is None), "version and previous are inconsistent")
         need(self.last_removal != 1 and self.last_removal <= self.version, "last_removal is inconsistent with the version")
         need(self.last_restart != 1 and self.last_restart <= self.last_removal, "last_restart is inconsistent with last_removal")
-        need(value["format"] == 1 + any("market" in r for r in value["regions"]), "the federation document has the wrong format")
         need([r["name"] for r in value["regions"]] == sorted(self.regions), "regions must be sorted and unique")
-        voters = [voter for r in value["regions"] for voter in r["voters"]]
-        keys = [key for r in value["regions"] for key in self._check_region(r)] + [voter["key"] for voter in voters]
+        keys = [key for r in value["regions"] for key in self._check_region(r)]
         need(len(set(keys)) == len(keys), "duplicate key in the federation document")
-        need(len({voter["name"] for voter in voters}) == len(voters), "two voters have the same name")
 
     def _check_region(self, r: Object) -> list[str]:
-        """Checks a region, and returns its keys without those of the voters."""
+        """Checks a region, and returns its keys."""
         keys = [r[role] for role in ("log_key", "cosign_key", "recovery_key") if role in r] + r["operators"]
         former = r.get("former_log_keys", [])
         versions = [r.get("generation", 1) - 1, *(key["until"] for key in former), self.version]
@@ -42,10 +49,7 @@ class Document:
         need("generation" in r or "keeps" not in r, "a region keeps entries but has no generation")
         need(r["operators"] == sorted(r["operators"]), "the operators are not sorted")
         need(r.get("operators_needed", 1) <= len(r["operators"]), "a region requires more operators than it has")
-        need(len(r["voters"]) in (1, 3, 5), "a region must have 1, 3 or 5 bootstrap voters")
-        logins = r.get("logins", [])
-        need(len({login["operator"] for login in logins}) == len(logins), "an operator has two logins")
-        return [*keys, *(key["key"] for key in former + logins)]
+        return [*keys, *(key["key"] for key in former)]
 
     def has_keys_of(self, name: str, version: int) -> bool:
         """Returns whether a version of a federation is earlier than this one, and had the same regions and keys."""
@@ -63,7 +67,7 @@ class Document:
 def check_signature(envelope: Object) -> None:
     digest, signature = bytes.fromhex(envelope_digest(envelope)), bytes.fromhex(envelope["signature"]["value"])
     need(
-        signed_by(envelope["sender"]["public_key"], digest, signature),
+        signed_by(envelope["sender"]["public_key"], digest, signature, zip215=True),
         "the signature does not match the proof and its public key",
     )
 
@@ -125,26 +129,11 @@ def _changes(was: Document, new: Document, name: str) -> bool:
     new_keys = sum(r[role] != old[role] for role in ("log_key", "cosign_key"))
     if r.get("generation") == new.version:
         need(new_keys == 2, f"region {name} starts a generation with an old key")
-        if "keeps" in r:
-            _check_market(old, r, keeps_supply=True)
         return True
     former = old.get("former_log_keys", []) + ([{"key": old["log_key"], "until": was.version}] if new_keys else [])
     need(new_keys != 1 and r.get("former_log_keys", []) == former, f"region {name} has an invalid key rotation")
     need(all(r.get(member) == old.get(member) for member in ("generation", "keeps")), f"region {name} changes its generation")
-    _check_continues(old, r, keeps_supply=len(was.regions) > 1)
     return new_keys > 0
-
-
-def _check_continues(old: Object, r: Object, keeps_supply: bool) -> None:
-    before, after = ([(voter["name"], voter["key"]) for voter in region["voters"]] for region in (old, r))
-    need(before == after, "the bootstrap voters of a region change")
-    _check_market(old, r, keeps_supply)
-
-
-def _check_market(old: Object, r: Object, keeps_supply: bool) -> None:
-    if "market" in old:
-        need("market" in r, "a region loses its market")
-        need(not keeps_supply or r["market"]["supply_micro"] >= old["market"]["supply_micro"], "a region lowers its supply")
 
 
 def _check_endorsements(was: Document, new: Document, adoption: Object) -> None:
@@ -193,7 +182,6 @@ def _check_proof(was: Document, new: Document, proof: Object) -> None:
         need(len(was.regions) == len(new.regions) == 1, "only a single-region federation can recover on its own")
         need(r.get("generation") == new.version and not {"keeps", "former_log_keys"} & set(r), "recovery requires a new ledger")
         need("kept" not in data or data["kept"] <= data["entries"], "the recovery keeps more entries than it has")
-        _check_continues(old, r, keeps_supply=False)
     else:
         need(r.get("generation") == old.get("generation"), "an adoption cannot start a new ledger")
     if sender != old.get("recovery_key"):

@@ -5,20 +5,21 @@ import time
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
-from ._bundle_call import Approval, Call
+from ._bundle_call import Call
 from ._canonical import Number, Object, canonical, need, parse
 
 _BYTES_MAX, _DEPTH_MAX = 512 << 10, 32
 
 
-def check_decision(entry: Object, call: Call, approval: Approval | None, max_age: float) -> None:
+def check_decision(entry: Object, call: Call, max_age: float) -> None:
     """Requires a recent call that the region has allowed, and for which it did not take the agent's word."""
     need(call.verdict == "allowed", f"the call was {call.verdict}, not allowed")
 
-    is_checked = "input_analysis" in entry and entry["input_analysis"].get("gap") != "unreadable"
+    is_checked = "input_analysis" in entry and entry["input_analysis"].get("gap", "") in ("", "directories", "disk")
     need(is_checked, "the region did not check the arguments: add the tool to `disclose` in the constitution")
-    is_prompt = approval and approval.kind == "prompt"
-    need(not is_prompt, "the call was approved at a prompt, which anybody with the agent's key can claim")
+    kind = (entry["outcome"]["ruling"] or {}).get("approval", "")
+    fault = f"the call's approval is {kind!r}, not a signature, so anybody with the agent's key may claim it"
+    need(kind in ("", "signed", "standing"), fault)
 
     age = time.time() - (entry["time"] - entry.get("ahead", 0)) / 1000
     need(age >= -max_age, f"the call is dated {-age:.0f} s in the future, and the maximum age is {max_age} s: check the clock")

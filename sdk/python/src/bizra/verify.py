@@ -21,8 +21,9 @@ from . import _bundle_call as calls
 from . import _forms as forms
 from . import _permission as permission
 from ._bundle_call import Approval, Call
-from ._canonical import Object, canonical, envelope_digest, need, parse, signed_by, text_digest
-from ._documents import Document, check_signature, follow
+from ._canonical import Object, canonical, envelope_digest, need, parse, text_digest
+from ._documents import Document, check_signature, follow, header, policy_hash
+from ._ed25519 import signed_by
 from ._effects import normalized
 
 _Source = bytes | str | os.PathLike[str]
@@ -102,7 +103,7 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
     The entry must belong to the trusted federation or to the specified `ledger`, such as "world/a > acme > acme/eu".
     """
     with _step("trust"):
-        trusted = Document(_read(document, _DOCUMENT_BYTES_MAX))
+        trusted = Document(header(_read(document, _DOCUMENT_BYTES_MAX)))
         need(digest in (None, trusted.digest), f"the federation document has digest {trusted.digest}, expected {digest}")
     with _step("form"):
         b = _read(bundle, _BUNDLE_BYTES_MAX)
@@ -125,6 +126,9 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
         _check_inclusion(b, checkpoint)
     with _step("entry"):
         _check_entry(entry, b["inclusion"]["index"], checkpoint)
+        if "constitution" in b:
+            is_named = entry["envelope"] and entry["envelope"]["payload"]["policy_hash"] == policy_hash(b["constitution"])
+            need(is_named, "the constitution in the bundle is not the one that the proof names")
     with _step("signature"):
         if entry["envelope"]:
             check_signature(entry["envelope"])
@@ -181,7 +185,7 @@ def require_proof(
         raise NotValid("permission", "the entry is not a tool call")
 
     with _step("permission"):
-        permission.check_decision(record.entry, record.call, record.approval, max_age)
+        permission.check_decision(record.entry, record.call, max_age)
         advice = "to trust that region's owner, pass allow_unattested=True"
         need(record.attested or allow_unattested, f"no other region has attested the call: {advice}")
         permission.check_sender(record.entry, region, agent)
@@ -378,13 +382,13 @@ def _check_entry(entry: Object, index: int, c: _Checkpoint) -> None:
     forms.check(entry, forms.ENTRY, "entry")
     need(len(canonical(entry)) <= 56 << 10, "the entry exceeds 56 KiB")
     envelope, outcome = entry["envelope"], entry["outcome"]
-    forms.check(outcome, forms.OUTCOMES[entry["kind"]], "outcome")
-    need((outcome.get("step") == "report") == bool(outcome.get("report")), "report must be set if and only if step is report")
     if entry["kind"] == "proof":
+        forms.check(outcome, forms.PROOF_OUTCOME, "outcome")
         forms.check_envelope(envelope)
         need(outcome["head"] in ("", envelope_digest(envelope)), "the head is not the digest of the proof")
     else:
-        need(envelope is None, "only a proof entry can have an envelope")
+        is_plain = envelope is None and not outcome.keys() & {"added", "code", "record", "ruling", "verdict"}
+        need(is_plain, "only a proof entry can have an envelope or a decision")
     need((entry["region"], entry["index"]) == (c.region, index), "the entry has the wrong region or index")
     need(entry["time"] <= c.time, "the entry is later than the checkpoint")
 

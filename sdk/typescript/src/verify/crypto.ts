@@ -22,10 +22,11 @@ export const signedProof = (key: string, digest: string, signature: string) =>
   ed25519.verify(hexToBytes(signature), hexToBytes(digest), hexToBytes(key), { zip215: true });
 
 /** signedText verifies any other signature as Go's crypto/ed25519 does: without the cofactor. The library has no option for that. */
-export function signedText(key: string, text: string, signature: string): boolean {
+export function signedText(key: string, text: string | Uint8Array, signature: string): boolean {
   const { Point } = ed25519, r = signature.slice(0, 64), s = bytesToNumberLE(hexToBytes(signature.slice(64)));
   const point = attempt(() => Point.fromBytes(hexToBytes(key), true));
-  const k = bytesToNumberLE(sha512(concatBytes(hexToBytes(r + key), utf8(text)))) % Point.Fn.ORDER;
+  const message = typeof text === "string" ? utf8(text) : text;
+  const k = bytesToNumberLE(sha512(concatBytes(hexToBytes(r + key), message))) % Point.Fn.ORDER;
   return !!point && signature.length === 128 && s < Point.Fn.ORDER && Point.BASE.multiplyUnsafe(s).subtract(point.multiplyUnsafe(k)).toHex() === r;
 }
 

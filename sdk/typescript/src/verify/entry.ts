@@ -1,7 +1,7 @@
 // The forms of envelopes and of ledger entries, and the attachments and the session's record that an entry commits to.
 import { bytesToHex, digestOf, hexToBytes, sha, signedProof } from "./crypto.js";
-import { all, anyObject, attempt, bool, canonical, form, fraction, fromUtf8, hex, int, list, match, need, nullable, numberText, object, oneOf, optional, text, utf8, where,
-  type Form, type Json } from "./json.js";
+import { anyObject, attempt, bool, canonical, fraction, fromUtf8, hex, int, list, match, need, nullable, numberText, object, oneOf, open, optional, text, utf8, where,
+  type Json } from "./json.js";
 
 const envelopeMembers = where(object({
   envelope_id: match(/^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i, "a UUID"), nonce: hex(32), version: oneOf("1.0.0"),
@@ -17,100 +17,36 @@ export const envelope = (v: Json | undefined, at: string) => ({ ...envelopeMembe
 export type Envelope = ReturnType<typeof envelope>;
 export const checkSignature = (e: Envelope) => need(signedProof(e.sender.public_key, e.digest, e.signature.value), "the signature does not match the proof and its public key");
 
-/** floatText is Python's repr of a float. */
-function floatText(f: number): string {
-  if (f !== 0 && (Math.abs(f) < 1e-4 || Math.abs(f) >= 1e16)) return f.toExponential().replace(/(e[+-])(\d)$/, (_, e, digit) => `${e}0${digit}`);
-  return Object.is(f, -0) ? "-0.0" : Number.isInteger(f) ? `${f}.0` : `${f}`;
-}
-
-// An entry has only one way to write each number.
+// No hash covers the text of these numbers, so each has only one.
 export const whole = where(int(), "in canonical form", (_, v) => numberText(v) !== "-0");
-const float = form("a float in canonical form", (v) => [Number(numberText(v))].find((f) => floatText(f) === numberText(v)));
-const wholes = (names: string) => all(whole, names), floats = (names: string) => all(float, names);
 
-export const resources = "cpu gpu memory storage bandwidth inference consensus";
 export const endorsements = list(object({ region: text(63), signature: hex(64) }), 149);
-const labels = where(list(match(/^[a-z0-9-]{1,32}$/), 65), "sorted and distinct",
-  (names) => names.join() === [...new Set(names)].sort().join());
-const token = (names: string) => oneOf(...names.split(" "));
-const shortName = where(text(16), "omitted if empty", (name) => name);
-const score = object({ by: token("sender leader region"), reason: text(64), score: nullable(where(float, "null if it was not measured", (f) => f !== -1)) });
-
-const verbs = "read write delete run send";
-const things = "files source edits code history secret personal data service system guard money message memory unknown";
-const places = "project temporary cache home system local remote unknown";
-const effect = object({
-  does: token(verbs), what: token(things), where: token(places), labels, lost: bool, whole: bool, origin: optional(token("outside")),
+const effect = open({
+  does: text(16), what: text(16), where: text(16), origin: optional(text(16)), labels: optional(list(text(32), 65)), lost: optional(bool), whole: optional(bool),
 });
-const conditions = optional(where(list(text(96), 512, 1), "sorted", (ids) => ids.every((id, i) => i === 0 || ids[i - 1] <= id)));
-const analysis = object({
-  guard: text(32), policy: text(32), gap: optional(shortName), cleared: conditions, held: conditions,
-  amounts: optional(list(object({ argument: text(128), millionths: whole }), 128, 1)),
-  dry_run: optional(where(bool, "omitted if false", (set) => set)),
-  read_only: optional(where(bool, "omitted if false", (set) => set)),
-  effects: optional(list(effect, 32, 1)),
-});
-const ruling = object({
-  approval: text(16), approver: text(256), decision: text(16), rule: text(72), effect: optional(effect),
-  above: optional(object({ asked: nullable(whole), ...wholes("limit resets used"), sum: text(128) })),
-  expires: optional(where(whole, "omitted if 0", (n) => n)),
-  grant: optional(where(whole, "omitted if 0", (n) => n)),
-  request: optional(where(whole, "omitted if 0", (n) => n)),
-  approved_by: optional(where(text(256), "omitted if empty", (name) => name)),
-  conflict: optional(where(text(72), "omitted if empty", (name) => name)),
-  other_rules: optional(list(text(72), 8, 1)),
+const proofOutcome = open({
+  code: int(0n, 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
+  verdict: optional(oneOf("allowed", "held", "denied", "recorded")), added: optional(list(effect, 33, 1)),
+  agent: nullable(open({ name: optional(text(256)) })), fate: nullable(anyObject),
+  ruling: nullable(open({ approval: text(16), approver: text(256), approved_by: optional(text(256)), grant: optional(int()) })),
 });
 
-const proofOutcome = object({
-  code: where(whole, "a reject code", (code) => code >= 0n && code <= 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
-  verdict: optional(token("allowed held denied recorded")), ends: optional(where(whole, "omitted if 0", (n) => n)),
-  repeats: optional(where(whole, "omitted if 0", (n) => n)), retries: optional(where(whole, "omitted if 0", (n) => n)),
-  from: optional(shortName), added: optional(list(effect, 33, 1)),
-  agent: nullable(object({
-    breaker: token("closed open"), closes: optional(where(whole, "omitted if 0", (n) => n)),
-    name: optional(where(text(256), "omitted if empty", (name) => name)), owner: text(256), reputation: float,
-  })),
-  budget: nullable(object({ ...wholes("calls limit"), tier: token("nano micro meso macro mega") })),
-  fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(all(score, "accountability ethics fidelity transparency")) })),
-  ntu: nullable(object(floats("belief entropy potential"))),
-  ruling: nullable(ruling), audit_rules: optional(list(text(72), 64, 1)),
-  targets: optional(object({ measured_snr: float, ...wholes("noise signal") })),
-  beyond: optional(object(wholes("limit value"))),
-  market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), license: nullable(whole), ...wholes("paid_micro tax_micro") })),
-  unlicensed: optional(object({ ...wholes("asked held reserved"), owner: text(256), resource: token(resources) })),
-});
-
-const otherOutcomes: Record<string, Form<unknown>> = {
-  genesis: object({ ...wholes("document state_version"), document_digest: text(64) }),
-  version: object({ program: text(64), state_version: whole }),
-  epoch: object(wholes("declared_micro each_micro epochs gini_ppm holders lapsed number " +
-    "paid_micro pot_micro revoked tax_micro treasury_micro")),
-  document: where(object({ digest: hex(32), endorsements, report: match(/^([0-9a-f]{64})?$/), step: text(16), ...wholes("round seen version") }),
-    "an object with a report if and only if step is report", (o) => (o.step === "report") === (o.report !== "")),
-};
-
-/** readEntry checks the form of an entry. proof is undefined unless that is the entry's kind. */
+/** readEntry checks the fields of an entry that a verifier reads. proof is undefined unless that is the entry's kind. */
 export function readEntry(v: Json) {
   need(canonical(v).length <= 56 << 10, "the entry exceeds 56 KiB");
-  const e = object({ v: int(1n, 1n), kind: oneOf("proof", ...Object.keys(otherOutcomes)), index: whole, time: whole, region: text(63),
-    ahead: optional(where(whole, "omitted if 0", (n) => n)), envelope: nullable(envelope), input_analysis: optional(analysis), outcome: anyObject })(v, "entry");
+  const e = open({ v: int(1n, 1n), kind: oneOf("proof", "genesis", "version", "epoch", "document"), index: int(), time: int(), region: text(63),
+    ahead: optional(int()), envelope: nullable(envelope), input_analysis: optional(open({ gap: optional(text(16)) })), outcome: anyObject })(v, "entry");
   need((e.kind === "proof") === !!e.envelope, "an entry must have an envelope if and only if its kind is proof");
-  otherOutcomes[e.kind]?.(e.outcome, "entry.outcome");
   return { ...e, proof: e.envelope ? { ...e.envelope, outcome: proofOutcome(e.outcome, "entry.outcome") } : undefined };
 }
 
 /** What a call does to what, and where. */
 export interface Effect { does: string; what: string; where: string; whole: boolean; lost: boolean; labels: string[]; origin?: string }
 
-const signedEffects = list(object({
-  does: token(verbs), what: token(things), where: token(places),
-  labels: optional(labels), lost: optional(bool), whole: optional(bool), origin: optional(token("outside")),
-}), 32);
-
 /** readEffects returns the signed effects of a transition, and those that the region added. */
 export function readEffects({ payload, outcome }: NonNullable<ReturnType<typeof readEntry>["proof"]>): Effect[] {
   const step = payload.action === "session.transition" ? payload.data : new Map<string, Json>();
-  const signed = attempt(() => signedEffects(step.get("effects"), "")) || [];
+  const signed = attempt(() => list(effect, 32)(step.get("effects"), "")) || [];
   return [...signed, ...outcome.added ?? []].map(({ does, what, where, whole, lost, labels, origin }) =>
     ({ does, what, where, whole: !!whole, lost: !!lost, labels: labels ?? [], ...origin && { origin } }));
 }

@@ -1,32 +1,20 @@
-// Federation documents, and how one follows another. The constitution counts only by its bytes, because a verifier applies none of its rules.
+// Federation documents, and how one follows another. The constitution counts only by its hash, because a verifier applies none of its rules.
 import { digestOf, signedText } from "./crypto.js";
-import { checkSignature, endorsements, envelope, resources, whole, type Envelope } from "./entry.js";
-import { all, anyObject, attempt, bool, canonical, hex, int, list, match, need, object, oneOf, optional, parse, text, where } from "./json.js";
+import { checkSignature, endorsements, envelope, whole, type Envelope } from "./entry.js";
+import { anyObject, canonical, hex, int, list, match, need, object, oneOf, open, optional, parse, text, where, type Json } from "./json.js";
 
 const exactMax = 2n ** 53n, key = hex(32), noKey = "0".repeat(64), name = match(/^[a-z0-9.-]{1,63}$/);
 export const ascending = (names: string[]) => names.every((name, i) => i === 0 || names[i - 1] < name);
 const distinct = (names: string[]) => new Set(names).size === names.length;
 const same = (a: unknown, b: unknown) => new Set([a, b].map((v) => JSON.stringify(v, (_, n) => typeof n === "bigint" ? `${n}` : n))).size === 1;
 
-const address = where(text(256), "a multiaddr that a node can dial", (a) => {
-  const [, kind, host, port] = /^\/(ip4|ip6|dns[46]?)\/([\w.:-]{1,253})\/(?:tcp\/(?=\d+$)|udp\/(?=\d+\/))([1-9]\d*)(?:\/quic-v1)?$/.exec(a) ?? [];
-  if (!kind || +port > 65535 || host === "p2p") return false;
-  if (kind === "ip6") return attempt(() => new URL(`http://[${host}]`).hostname) === `[${host}]` && !/^::ffff:\w+:\w+$/.test(host);
-  return kind === "ip4" ? /^((25[0-5]|(2[0-4]|1\d|[1-9]?)\d)(\.(?!$)|$)){4}$/.test(host) : !host.includes(":");
-});
-const offer = object({ capacity: int(1n, 2n ** 40n), price_micro: where(whole, "from 0 to 2^42", (n) => n >= 0n && n <= 2n ** 42n) });
-const region = object({
+const region = open({
   name, log_key: key, cosign_key: key, recovery_key: optional(key), generation: optional(int(2n)),
-  keeps: optional(object({ entries: int(1n), root: key })), former_log_keys: optional(list(object({ key, until: int() }), 64, 1)),
+  keeps: optional(open({ entries: int(1n), root: key })), former_log_keys: optional(list(open({ key, until: int() }), 64, 1)),
   operators: where(list(key, 16, 1), "sorted", ascending), operators_needed: optional(int(2n)),
-  single_owner: optional(where(bool, "true", (single) => single)),
-  logins: optional(where(list(object({ key, operator: key }), 16, 1), "one for each operator", (logins) => distinct([noKey, ...logins.map((l) => l.operator)]))),
-  voters: where(list(object({ name: match(/^[a-z0-9.-]{1,80}$/), key, addresses: list(address, 8) }), 5), "1, 3 or 5", (voters) => voters.length % 2),
-  market: optional(object({ supply_micro: int(1_000_000n, exactMax),
-    resources: where(object(all(optional(offer), resources)), "not empty", (offers) => Object.values(offers).some(Boolean)) })),
 });
-const members = object({ format: int(1n, 2n), name, version: int(1n, exactMax), previous: optional(where(key, "a digest", (k) => k !== noKey)),
-  last_removal: optional(int(2n)), last_restart: optional(int(2n)), constitution: anyObject, regions: list(region, 149, 1) });
+const members = open({ format: int(1n, 1n), name, version: int(1n, exactMax), previous: optional(where(key, "a digest", (k) => k !== noKey)),
+  last_removal: optional(int(2n)), last_restart: optional(int(2n)), constitution: key, regions: list(region, 149, 1) });
 type Region = ReturnType<typeof region>;
 export type Document = ReturnType<typeof readDocument>;
 
@@ -35,15 +23,23 @@ export const regionOf = (d: Document, name: string) => d.regions.find((r) => r.n
 /** originOf returns the origin line of a region, which is also the name of its keys. */
 export const originOf = (d: Document, r: Region) => `${d.name}/${r.name}${r.generation ? `/${r.generation}` : ""}`;
 
+export const policyHash = (constitution: Json) => digestOf("bizra-constitution-v1:" + canonical(constitution));
+
+/** headerOf returns a document with the hash of its constitution in place of that, as in a bundle. */
+export function headerOf(input: string | Uint8Array): string {
+  const document = anyObject(parse(input, 1 << 20, 9), "document"), body = document.get("constitution");
+  return canonical(body instanceof Map ? document.set("constitution", policyHash(body)) : document);
+}
+
+/** readDocument reads a header. */
 export function readDocument(input: string | Uint8Array) {
-  const given = parse(input, 1 << 20, 9), d = members(given, "document"), voters = d.regions.flatMap((r) => r.voters);
-  const keys = [noKey, ...d.regions.flatMap(keysOf), ...[...voters, ...d.regions.flatMap((r) => [...r.former_log_keys ?? [], ...r.logins ?? []])].map((k) => k.key)];
-  need((d.format === 2n) === d.regions.some((r) => r.market), "a federation document must use format 2 if and only if a region has a market");
+  const given = parse(input, 1 << 20, 9), d = members(given, "document");
+  const keys = [noKey, ...d.regions.flatMap(keysOf), ...d.regions.flatMap((r) => r.former_log_keys ?? []).map((k) => k.key)];
   need((d.version === 1n) === !d.previous, "every version but the first must reference the previous one");
   need((d.last_removal ?? 0n) <= d.version, "last_removal is after the document's own version");
   need((d.last_restart ?? 0n) <= (d.last_removal ?? 0n), "last_restart is after last_removal");
   need(ascending(d.regions.map((r) => r.name)), "the regions must be sorted by name and unique");
-  need(distinct(keys) && distinct(voters.map((v) => v.name)), "a key or voter name is duplicated, or a key is empty");
+  need(distinct(keys), "a key is duplicated or empty");
   for (const r of d.regions) {
     const changes = [(r.generation ?? 1n) - 1n, ...(r.former_log_keys ?? []).map((k) => k.until), d.version];
     need(changes.every((v, i) => i === 0 || changes[i - 1] < v) && (r.generation || !r.keeps), `region ${r.name}: generation, keeps and former_log_keys are inconsistent with the version`);
@@ -58,12 +54,8 @@ function checkRegion(was: Document, r: Region, version: bigint): boolean {
   if (!old) return rule(begins && !r.keeps, "is new, so it must start a new ledger with this version"), true;
   const newKeys = [r.log_key !== old.log_key, r.cosign_key !== old.cosign_key];
   rule(newKeys[0] === newKeys[1] && (newKeys[0] || !begins), "must change both keys or none, and both for a new generation");
-  if (old.market && (!begins || r.keeps)) {
-    rule(r.market && (r.market.supply_micro >= old.market.supply_micro || !begins && was.regions.length === 1), "must keep its market and its supply");
-  }
   if (begins) return true;
-  const fixed = (r: Region) => [r.generation, r.keeps, r.voters.map((v) => [v.name, v.key])];
-  rule(same(fixed(r), fixed(old)), "must keep generation, keeps and its bootstrap voters");
+  rule(same([r.generation, r.keeps], [old.generation, old.keeps]), "must keep generation and keeps");
   rule(same(r.former_log_keys ?? [], [...old.former_log_keys ?? [], ...newKeys[0] ? [{ key: old.log_key, until: was.version }] : []]), "must list its former log keys");
   return newKeys[0];
 }
@@ -89,7 +81,7 @@ function checkRecovery(was: Document, next: Document) {
 function checkRestart(was: Document, next: Document) {
   const remaining = was.regions.filter((r) => regionOf(next, r.name));
   need(remaining.length < was.regions.length && next.last_removal === next.version, `the restart in version ${next.version} removes no region`);
-  need(same(remaining, next.regions) && canonical(was.constitution) === canonical(next.constitution), `the restart in version ${next.version} must only remove regions`);
+  need(same(remaining, next.regions) && was.constitution === next.constitution, `the restart in version ${next.version} must only remove regions`);
   checkSuccessor({ ...was, regions: remaining, last_removal: next.version, last_restart: next.version }, next);
 }
 

@@ -107,12 +107,13 @@ export const int = (min = -(2n ** 63n), max = 2n ** 63n - 1n) => form(min === ma
 export const list = <T>(f: Form<T>, max: number, min = 0): Form<T[]> => (v, at) =>
   form(`an array of ${min} to ${max} elements`, (v) => Array.isArray(v) && v.length >= min && v.length <= max ? v : undefined)(v, at).map((e, i) => f(e, `${at}[${i}]`));
 
+/** open reads the fields of shape, and ignores all others. See "Later releases" in docs/spec/protocol.md. */
+export const open = <S extends Record<string, Form<unknown>>>(shape: S): Form<{ [K in keyof S]: ReturnType<S[K]> }> => (v, at) =>
+  Object.fromEntries(Object.entries(shape).map(([name, f]) => [name, f(anyObject(v, at).get(name), `${at}.${name}`)])) as never;
+
 /** object reads an object that has no other fields than those of shape. */
 export const object = <S extends Record<string, Form<unknown>>>(shape: S): Form<{ [K in keyof S]: ReturnType<S[K]> }> => (v, at) => {
-  const members = anyObject(v, at), read = Object.entries(shape).map(([name, f]) => [name, f(members.get(name), `${at}.${name}`)]);
-  for (const name of members.keys()) if (!Object.hasOwn(shape, name)) throw new Fault(`${at} has unknown field ${quote(name)}`);
-  return Object.fromEntries(read);
+  const read = open(shape)(v, at);
+  for (const name of anyObject(v, at).keys()) if (!Object.hasOwn(shape, name)) throw new Fault(`${at} has unknown field ${quote(name)}`);
+  return read;
 };
-
-/** all returns a shape in which several fields have one form. */
-export const all = <T>(f: Form<T>, names: string) => Object.fromEntries(names.split(" ").map((name) => [name, f]));

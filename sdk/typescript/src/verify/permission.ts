@@ -24,9 +24,10 @@ export function checkPermission(proved: Proved, expected: Expected): string {
   need(call.verdict === "allowed", `the call was ${call.verdict}, not allowed`);
   need(proved.attested || expected.allowUnattested === true, "no other region has attested the call: to trust that region's owner, set allowUnattested");
 
-  const isChecked = entry.input_analysis && entry.input_analysis.gap !== "unreadable";
+  const isChecked = entry.input_analysis && ["", "directories", "disk"].includes(entry.input_analysis.gap ?? "");
   need(isChecked, "the region did not check the arguments: add the tool to `disclose` in the constitution");
-  need(proved.approval?.kind !== "prompt", "the call was approved at a prompt, which anybody with the agent's key can claim");
+  const kind = entry.outcome.ruling?.approval ?? "";
+  need(["", "signed", "standing"].includes(kind), `the call's approval is ${quote(kind)}, not a signature, so anybody with the agent's key may claim it`);
 
   const age = Date.now() - (entry.time - (entry.ahead ?? 0));
   need(age >= -expected.maxAge, `the call is dated ${-age} ms in the future, and the maximum age is ${expected.maxAge} ms: check the clock`);
