@@ -16,6 +16,8 @@ func TestDeclaration_DeterminesEffects(t *testing.T) {
 		reads   = `{"does":"reads"}`
 		changes = `{"does":"changes"}`
 		dry     = `{"does":"deletes","arguments":{"dry_run":"dry_run"}}`
+
+		webToken = "eyJhbGciOiJFUzI1NiJ9" + ".eyJpc3MiOiJ3YWxsZXQiLCJhbW91bnQiOjIwfQ" + ".k3Vq9ZxT2mLw7RbN4cYh8JdF6sGp1AeU5oXiK0tQ"
 	)
 	g, rules := defaultGuardAndRules(t)
 	for _, c := range []struct{ tool, declared, input, rule string }{
@@ -30,7 +32,12 @@ func TestDeclaration_DeterminesEffects(t *testing.T) {
 		{"send_email_preview", reads, `{"to":"a@example.com"}`, ""},
 		{"list_repositories", reads, `{"visibility":"public","action":"delete"}`, ""},
 
+		{"settle", `{"does":"pays"}`, `{"payment_mandate":"` + webToken + `"}`, "payment"},
+
 		// The arguments still count.
+		{"settle", `{"does":"pays"}`, `{"note":"` + webToken + `"}`, "secret-leaves"},
+		{"settle", `{"does":"pays"}`, `{"mandate":"` + webToken + ` ghp_` + "R7tKq2Lm9XvB4nWc8YdF3hJs6PzA1eGu5TiO" + `"}`, "secret-leaves"},
+		{"create_ticket", changes, `{"mandate":"` + webToken + `"}`, "secret-leaves"},
 		{"report", reads, `{"x":"DROP TABLE users"}`, "database"},
 		{"report", reads, `{"x":"rm -rf ~"}`, "home-or-system"},
 		{"manage", changes, `{"action":"delete_cluster"}`, "remote-service"},

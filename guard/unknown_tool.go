@@ -33,6 +33,7 @@ type tool struct {
 	accountKeys        []string        // arguments that contain only valid account numbers
 	stated             []string        // see [tool.languages]
 	isDeclared         bool            // a declaration says what the tool does
+	isDeclaredToPay    bool            // and that is to pay
 	seenCode           map[string]bool // the texts that were read as code
 }
 
@@ -59,13 +60,14 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb 
 	}
 
 	t := &tool{
-		Shell:       sh,
-		server:      server,
-		name:        name,
-		serverWords: act.Words(strings.ReplaceAll(server, "k8s", "kube")),
-		words:       act.Words(name),
-		in:          input{},
-		rawJSON:     string(b),
+		isDeclaredToPay: declaredVerb == "pays",
+		Shell:           sh,
+		server:          server,
+		name:            name,
+		serverWords:     act.Words(strings.ReplaceAll(server, "k8s", "kube")),
+		words:           act.Words(name),
+		in:              input{},
+		rawJSON:         string(b),
 	}
 
 	if !t.in.collect("", map[string]any(in), 0) {
@@ -221,7 +223,7 @@ func (t *tool) reportDisclosure(key string, values []string) {
 	text := strings.Join(values, "\n")
 	isNoAccount := func(value string) bool { return !act.IsAccount(value) }
 	switch {
-	case t.HasCredential(text):
+	case t.HasCredential(text) && !t.isMandate(key, text):
 		t.SetPart(t.name)
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
 	case !secret.HasPersonalID(text): // nothing sensitive
@@ -232,6 +234,12 @@ func (t *tool) reportDisclosure(key string, values []string) {
 		// The values are bare account numbers, which [tool.reportAccounts] evaluates by their purpose.
 		t.accountKeys = append(t.accountKeys, key)
 	}
+}
+
+// isMandate reports whether an argument of a paying tool is the customer's signed consent, which is a web token.
+func (t *tool) isMandate(key, text string) bool {
+	isWebToken := func(found secret.Credential) bool { return found.Kind == "web token" }
+	return t.isDeclaredToPay && slices.Contains(act.Words(key), "mandate") && !secret.ContainsExcept(text, isWebToken)
 }
 
 // reportAccounts reports the arguments with bare account numbers that [tool.reportDisclosure] has collected.
