@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -11,6 +12,9 @@ import (
 
 // bundleTimeout is well below the 30 seconds for which an SDK waits for a response.
 const bundleTimeout = 20 * time.Second
+
+// ErrNotAttested indicates that a later attempt to fetch a bundle may succeed.
+var ErrNotAttested = errors.New("not attested yet")
 
 // FetchBundle waits until the proof with a digest is attested, and returns its bundle with some of its attachments.
 // entry, the index in its receipt, only names it in errors: after a recovery, another proof may have that index.
@@ -24,7 +28,7 @@ func (o *Outbox) FetchBundle(
 
 	encoded, err := region.Bundle(ctx, digest, true)
 	if err != nil {
-		return nil, fmt.Errorf("entry %d is not attested yet: check `bizra status`, and retry: %w", entry, err)
+		return nil, fmt.Errorf("entry %d is %w: check `bizra status`, and retry: %w", entry, ErrNotAttested, err)
 	}
 
 	bundle, err := certificate.ParseBundle(encoded)

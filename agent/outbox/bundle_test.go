@@ -3,6 +3,8 @@ package outbox
 import (
 	"context"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestFetchBundle_AdvisesRetryIfRegionDoesNotRespond(t *testing.T) {
@@ -10,4 +12,5 @@ func TestFetchBundle_AdvisesRetryIfRegionDoesNotRespond(t *testing.T) {
 	cancel()
 	_, err := newOutbox(t).FetchBundle(ended, 7, "", nil)
 	wantError(t, err, "entry 7 is not attested yet: check `bizra status`")
+	check.ErrorIs(t, err, ErrNotAttested)
 }

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
@@ -67,7 +68,9 @@ type Call struct {
 	Writes     bool // an annotation says that the tool writes; that can only add an effect
 	Destroys   bool // likewise, that it may destroy something
 
-	Defaults []string // names of the arguments that have their default value, so that a model may have left them out
+	// These let the gateway's call be found after a framework has completed or converted its arguments.
+	Defaults []string  // names of the arguments that have their default value, so that a model may have left them out
+	Written  pci.Value // the arguments as the model wrote them, or null
 
 	// These are optional, and no rule reads them. But Event tells the integrations apart; see [Call.FromSDK].
 	AgentVersion string
@@ -122,17 +125,36 @@ func (c *Call) Validate() error {
 // KeyFor returns the call's idempotency key as 64 hexadecimal digits, or "" if it has neither a step nor a
 // conversation. agent is the name that all instances of the agent share. No secret goes into the key, so it outlasts
 // every rotation.
+//
+// The bytes are frozen ("The idempotency key" in docs/spec/governance.md). If two releases derive different keys, a
+// payment that is retried during a rollout is paid twice.
 func (c *Call) KeyFor(agent string) string {
 	if c.Step == "" && c.Conversation == "" {
 		return ""
 	}
 
-	names := []byte("bizra-call-key:")
+	names := []byte("bizra-idempotency-key-v1:")
 	for _, name := range []string{agent, c.ConversationName(), c.Step, c.Tool} {
 		names = pci.AppendString(names, name)
 	}
-	sum := sha256.Sum256(c.KeyedInput().AppendCanonical(names))
+	sum := sha256.Sum256(appendWithoutNulls(names, c.KeyedInput()))
 	return hex.EncodeToString(sum[:])
+}
+
+// appendWithoutNulls appends an input in canonical form, without the arguments that are null. A nested null stays,
+// because its name may be data, such as an item or a payee.
+func appendWithoutNulls(text []byte, input pci.Value) []byte {
+	if input.Kind() != pci.ObjectKind {
+		return input.AppendCanonical(text)
+	}
+
+	var arguments [][]byte
+	for _, field := range input.Fields() {
+		if field.Value.Kind() != pci.NullKind {
+			arguments = append(arguments, field.Value.AppendCanonical(append(pci.AppendString(nil, field.Name), ':')))
+		}
+	}
+	return fmt.Appendf(text, "{%s}", bytes.Join(arguments, []byte(",")))
 }
 
 // KeyedInput returns the input as the idempotency key covers it, with trailing zeros removed from its numbers.

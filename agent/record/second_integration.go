@@ -271,9 +271,13 @@ func argumentDigests(active *settings.Settings, input pci.Value, except []string
 	return digests
 }
 
-// matchesModelArguments reports whether a call has all arguments that a model wrote, and adds only defaults. written is
-// a result of [argumentDigests].
+// matchesModelArguments reports whether a call was made from the arguments that a model wrote, or has them all and adds
+// only defaults. written is a result of [argumentDigests].
 func (r *Recorder) matchesModelArguments(call *policy.Call, written []string) bool {
+	if own := argumentDigests(r.home.Settings, call.Written, nil); own != nil {
+		return written != nil && slices.Equal(own, written)
+	}
+
 	all := argumentDigests(r.home.Settings, call.Input, nil)
 	nonDefault := argumentDigests(r.home.Settings, call.Input, call.Defaults)
 	return all != nil && written != nil && containsAll(all, written) && containsAll(written, nonDefault)

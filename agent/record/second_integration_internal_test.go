@@ -97,6 +97,17 @@ func TestMatchesWritten_RequiresSameTool(t *testing.T) {
 	check.Equal(t, r.MatchesModelCall(call, "pay", call.Input), false)
 }
 
+func TestMatchesModelCall_FindsArgumentsBeforeValidation(t *testing.T) {
+	r, call := newRecorder(t), refundCall(sdkEvent)
+	written := check.Must(policy.ParseInput([]byte(`{"total":"900","stray":1}`)))
+	other := check.Must(policy.ParseInput([]byte(`{"total":"901","stray":1}`)))
+	check.Equal(t, r.MatchesModelCall(call, "refund", written), false)
+
+	call.Written = written
+	check.Equal(t, r.MatchesModelCall(call, "refund", written), true)
+	check.Equal(t, r.MatchesModelCall(call, "refund", other), false)
+}
+
 func TestFindGatewayCall_RequiresSameAgent(t *testing.T) {
 	r, call := newRecorder(t), refundCall(policy.EventGateway)
 	savePending(t, r, allowedAttempt(r, call).Pending)

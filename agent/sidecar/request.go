@@ -151,6 +151,8 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 		r.call.Input, err = policy.ParseInput(value)
 	case "context":
 		r.call.Context, err = policy.ParseInput(value)
+	case "written":
+		r.call.Written, err = policy.ParseInput(value)
 	case "defaults":
 		err = json.Unmarshal(value, &r.call.Defaults)
 	case "rejected":

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/internal/lineio"
+	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
@@ -342,7 +344,12 @@ func (s *server) handleBundle(ctx context.Context, sess *session, req *request) 
 	var err error
 	s.startWorker(s.bundleSlots, req.size, nil, func() { bundle, err = s.Bundle(ctx, ticket) }, func() {
 		if err != nil {
-			s.deny(req, "bizra has no bundle for this call: %v", err)
+			s.responses = append(s.responses, response{
+				ID:        req.id,
+				Decision:  "deny",
+				Reason:    fmt.Sprintf("bizra has no bundle for this call: %v", err),
+				Retryable: errors.Is(err, outbox.ErrNotAttested),
+			})
 			return
 		}
 		s.responses = append(s.responses, response{ID: req.id, Decision: "bundle", Text: string(bundle)})

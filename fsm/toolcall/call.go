@@ -155,9 +155,12 @@ func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
 					field.Name, descriptionBytesMax)
 			}
 		case "key":
-			if digest, ok := attachment.ParseDigest(field.Value); ok {
-				c.Key = new(digest.SHA256)
+			// Ignoring another form would turn off the check for repeats, without telling the sender.
+			digest, isDigest := attachment.ParseDigest(field.Value)
+			if !isDigest {
+				data.Failf("data.meta.key must be the digest of an attachment")
 			}
+			c.Key = new(digest.SHA256)
 		case "verdict":
 			c.DeniedLocally = field.Value.String() == outcome.VerdictDenied
 		}

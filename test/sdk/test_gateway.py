@@ -256,13 +256,15 @@ def test_an_agent_cli_with_hooks_needs_one_approval(gateway: str, tmp_path: Path
 
 GOVERNED_AGENT = """
 import sys
+from typing import Annotated
 import bizra
 from bizra.langchain import Govern
 from langchain.agents import create_agent
 from langchain_openai import ChatOpenAI
+from pydantic import AfterValidator, Field
 
 @bizra.tool
-def Bash(command: str, timeout: int = 5) -> str:
+def Bash(command: Annotated[str, AfterValidator(str.strip)], timeout: int = Field(5)) -> str:
     "Runs a command."
     print("ran")
     return "ok"
@@ -276,10 +278,10 @@ def test_an_sdk_behind_the_gateway_needs_one_approval(gateway: str, tmp_path: Pa
     command = "git reset --hard HEAD~7"
 
     def run(times: int) -> tuple[int, list[Any]]:
-        program = [sys.executable, "-c", GOVERNED_AGENT, f"RUN[{command}]" * times]
+        program = [sys.executable, "-c", GOVERNED_AGENT, f"RUN[{command} ]" * times]
         output = subprocess.check_output(program, env=env, cwd=tmp_path, text=True)
         calls = [json.loads(line) for line in bizra("log", "--json").splitlines()]
-        return output.count("ran"), [call for call in calls if call.get("command") == command]
+        return output.count("ran"), [call for call in calls if call.get("command", "").strip() == command]
 
     _, [waiting] = run(1)
     subprocess.run(["sign-approval", waiting["approve"]], check=True)

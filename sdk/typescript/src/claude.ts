@@ -21,12 +21,22 @@ function hasInstalledHook({ env = process.env }: Options): boolean {
   return existsSync(settings) && readFileSync(settings).includes("bizra-hook");
 }
 
+/** Returns the arguments that a tool gets. An in-process server adds its schema's defaults only after the hook has seen the call. */
+async function validated({ mcpServers = {} }: Options, tool: string, input: unknown): Promise<unknown> {
+  for (const [name, server] of Object.entries(mcpServers)) {
+    const prefix = `mcp__${name}__`;
+    const schema = tool.startsWith(prefix) && Object(server).instance?._registeredTools?.[tool.slice(prefix.length)]?.inputSchema;
+    if (schema) return (await schema["~standard"].validate(structuredClone(input))).value ?? input; // the server reports invalid arguments
+  }
+  return input;
+}
+
 /**
  * Guards all tools, including built-in, MCP and subagent tools: `query({ prompt, options: govern(options) })`.
  * A call that requires approval waits in `options.canUseTool`. Without that callback, the model is told how to get approval.
  */
 export function govern(options: Options = {}, declarations: Record<string, Declaration> = {}): Options {
-  const running = new Map<string, { event: PreToolUseHookInput; call: Call }>();
+  const running = new Map<string, { event: PreToolUseHookInput; call: Call; written: string }>();
   const { canUseTool } = options;
 
   const forget = (id: string) => {
@@ -41,8 +51,10 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.
   const judge = async (event: PreToolUseHookInput, input: unknown, paused = false): Promise<Denied | undefined> => {
     try {
-      const call = await begin(event.tool_name, input, declarations[event.tool_name], originOf(event));
-      running.set(event.tool_use_id, { event, call });
+      const given = await validated(options, event.tool_name, input);
+      const origin = { ...originOf(event), ...(given !== input && { written: input }) };
+      const call = await begin(event.tool_name, given, declarations[event.tool_name], origin);
+      running.set(event.tool_use_id, { event, call, written: encode(input) });
       admitted.set(event.tool_use_id, call);
       return undefined;
     } catch (error) {
@@ -56,7 +68,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
     let pending = await judge(event, input);
     if (!pending) return undefined;
 
-    const withdrawInput = () => withdraw(event.tool_name, input, declarations[event.tool_name], originOf(event));
+    const withdrawInput = async () => withdraw(event.tool_name, await validated(options, event.tool_name, input), declarations[event.tool_name], originOf(event));
     const deadline = performance.now() + waitSecondsMax * 1000;
     const timeUp = setTimeout(waitSecondsMax * 1000, null, { ref: false });
     let requestId = "";
@@ -132,7 +144,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
     const answer = await canUseTool!(name, input, context), before = running.get(context.toolUseID);
     if (!before || !answer) return answer; // the question may be about something else, such as the sandbox's network
     const edited = answer.behavior === "allow" && answer.updatedInput;
-    if (answer.behavior === "allow" && (!edited || encode(edited) === before.call.judged)) return answer;
+    if (answer.behavior === "allow" && (!edited || encode(edited) === before.written)) return answer;
 
     forget(context.toolUseID);
     before.call.abandon(edited ? "the application edited its arguments" : "the application rejected it");

@@ -127,7 +127,7 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; conversation?: string; call?: string; dir?: string; defaults?: string[] };
+export type Origin = { session?: string; conversation?: string; call?: string; dir?: string; defaults?: string[]; written?: unknown };
 
 export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
 
@@ -210,7 +210,7 @@ export class Call implements RunningCall {
     const answer = await this.guard.ask(membersOf({ op: "bundle", ...this.ids })).catch((error) => {
       throw new Denied(`bizra has no bundle for this call: ${error}`);
     });
-    if (answer.decision !== "bundle" || !answer.text) throw new Denied(reasonOf(answer));
+    if (answer.decision !== "bundle" || !answer.text) throw new Denied(reasonOf(answer), undefined, answer.retryable);
     return answer.text;
   }
 

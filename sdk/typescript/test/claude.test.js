@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { beforeEach, test } from "node:test";
 import { createSdkMcpServer, tool } from "@anthropic-ai/claude-agent-sdk";
-import { close, configure } from "bizra";
+import { close, configure, currentCall } from "bizra";
 import { govern } from "bizra/claude";
 import { z } from "zod";
 import { approvalIn, newFolder, payment, records, sign } from "./workstation.js";
@@ -43,6 +43,20 @@ test("an input that the application changes in its answer is judged again", asyn
   const results = await converse([refund(4), refund(90)], govern({ mcpServers: shop(ran), canUseTool }, { mcp__shop__refund: payment }));
   assert.deepEqual(ran, [40]);
   assert.match(results[1], /bizra approve/);
+});
+
+test("a retry that spells out a default has the same key, and its bundle has the tool's arguments", async () => {
+  const calls = [];
+  const pay = tool("refund", "Refund an order.", { amount: z.number(), currency: z.string().default("EUR") }, async (given, extra) => {
+    const call = currentCall(extra), attachments = JSON.parse(await call.bundle()).attachments.map(({ text }) => text);
+    calls.push({ key: call.key, isProven: attachments.includes(JSON.stringify(given)) });
+    return { content: [] };
+  });
+  const options = { mcpServers: { shop: createSdkMcpServer({ name: "shop", tools: [pay] }) }, allowedTools: ["mcp__shop__refund"] };
+  const canUseTool = async (_, input, { decisionReason }) => (await sign(approvalIn(decisionReason)), { behavior: "allow", updatedInput: input });
+  const spellings = [{ amount: 20 }, { amount: 20, currency: "EUR", stray: 1 }];
+  await converse(spellings.map((input) => ["mcp__shop__refund", input]), govern({ ...options, canUseTool }, { mcp__shop__refund: payment }));
+  assert.deepEqual(calls, Array(2).fill({ key: calls[0].key ?? "a key", isProven: true }));
 });
 
 test("the calls of a subagent are judged", async () => {

@@ -106,7 +106,7 @@ class RunningCall:
         except (OSError, concurrent.futures.TimeoutError) as error:
             raise Denied(f"bizra has no bundle for this call: {error!r}. Run `bizra doctor`.") from error
         if answer["decision"] != "bundle":
-            raise Denied(answer["reason"])
+            raise Denied(answer["reason"], retryable=answer.get("retryable", False))
         return str(answer["text"])
 
     async def abundle(self) -> str:
@@ -215,6 +215,7 @@ class Call:
         self.agent, self.session, self.id, self.dir = guard.agent, current_session(), os.urandom(16).hex(), ""
         self.conversation = _conversation.get()
         self.context, self.step = _context.get(), _step.get()
+        self.written: object = None  # the arguments before the framework validated them
         self.allowed: RunningCall | None = None
         self.denial: Denied | None = Denied("bizra has not evaluated this call")
         self.output: object = None
@@ -326,6 +327,8 @@ class Call:
         defaults = self.function.defaults if self.function else {}
         if unchanged := [name for name, value in defaults.items() if plain(value) == plain(self.arguments.get(name))]:
             more["defaults"] = unchanged
+        if self.written is not None and (written := plain(self.written)) != more["input"]:
+            more["written"] = written
         if self.conversation:
             more["conversation"] = self.conversation
         if self.step:

@@ -1,5 +1,6 @@
 """Converts any Python value to JSON that still shows its content to the guard."""
 
+import dataclasses
 import datetime
 import enum
 import json
@@ -71,27 +72,56 @@ def number(value: Any, exact: bool) -> int | float | str:
     return str(value)
 
 
-def as_validated(arguments: Any, validate: Callable[[], object]) -> Any:
-    """Returns the model's arguments, with each string that the tool's schema turns into a number or a bool replaced by that.
+def as_validated(written: Any, validate: Callable[[], Any]) -> Any:
+    """Returns the arguments that a tool gets if the model writes these. `validate` returns the Pydantic model of its parameters.
 
-    Everything else stays as the model wrote it. A default from a factory would give each attempt another approval id.
+    They have the schema's defaults and conversions, and no names that it ignores, so that every spelling has the same key.
     """
-
-    def merge(written: Any, parsed: Any) -> Any:
-        if hasattr(type(parsed), "model_fields") or hasattr(type(parsed), "__dataclass_fields__"):
-            return merge(written, content(parsed))
-        if isinstance(written, str) and isinstance(parsed, Decimal | numbers.Real):
-            return parsed
-        if isinstance(written, dict) and isinstance(parsed, Mapping):
-            return {name: merge(value, parsed.get(name)) for name, value in written.items()}
-        if isinstance(written, list) and isinstance(parsed, list | tuple) and len(written) == len(parsed):
-            return list(map(merge, written, parsed))
+    try:
+        return given_fields(validate(), written)
+    except Exception:  # the framework reports invalid arguments itself
         return written
 
-    try:
-        return merge(arguments, validate())
-    except Exception:  # the framework reports invalid arguments itself
-        return arguments
+
+def given_fields(model: Any, written: Any) -> dict[str, Any]:
+    """Returns the fields of a Pydantic model by name. It omits defaults that a function made, which differ in each attempt."""
+    fields = {}
+    for name, value in {**vars(model), **(model.__pydantic_extra__ or {})}.items():
+        field = type(model).model_fields.get(name)
+        if name in model.__pydantic_fields_set__ or not _has_computed_default(field):
+            alias = getattr(field, "validation_alias", None)
+            fields[name] = as_given(value, _member(written, alias if isinstance(alias, str) else name))
+    return fields
+
+
+def as_given(value: Any, written: Any) -> Any:
+    """Applies `given_fields` to each model in a validated value. `written` is what the model wrote for it, or None."""
+    if getattr(value, "__pydantic_root_model__", False):
+        return as_given(value.root, written)
+    if hasattr(type(value), "model_fields"):
+        return _with_aliases(value, given_fields(value, written))
+    if dataclasses.is_dataclass(value) and isinstance(written, dict):
+        fields = {field.name: field for field in dataclasses.fields(value)}
+        if written.keys() <= fields.keys():  # otherwise an alias may have set any field
+            names = [name for name, field in fields.items() if name in written or not _has_computed_default(field)]
+            value = {name: getattr(value, name) for name in names}
+    if isinstance(value, dict):
+        return {name: as_given(member, _member(written, name)) for name, member in value.items()}
+    if isinstance(value, list | tuple):
+        items = written if isinstance(written, list) and len(written) == len(value) else [None] * len(value)
+        return list(map(as_given, value, items))
+    if hasattr(type(value), "get_secret_value"):  # its text is a row of asterisks
+        return value.get_secret_value()
+    return written if isinstance(value, Iterator) and written is not None else value
+
+
+def _has_computed_default(field: object) -> bool:
+    factory = getattr(field, "default_factory", None)
+    return callable(factory) and not isinstance(factory, type)  # such as `list`
+
+
+def _member(written: Any, name: object) -> Any:
+    return written.get(name) if isinstance(written, dict) else None
 
 
 def content(value: Any) -> object:
@@ -114,9 +144,11 @@ def fields_of_model(model: Any) -> object:
     """Returns the fields of a Pydantic model under the names that its schema has."""
     if getattr(model, "__pydantic_root_model__", False):
         return model.root
+    return _with_aliases(model, {**vars(model), **(model.model_extra or {})})
 
+
+def _with_aliases(model: Any, fields: dict[str, Any]) -> dict[str, Any]:
     aliases = {name: field.validation_alias for name, field in type(model).model_fields.items()}
-    fields = {**vars(model), **(model.model_extra or {})}
     for name, alias in aliases.items():
         if isinstance(alias, str) and name in fields and alias not in fields:
             fields[alias] = fields.pop(name)

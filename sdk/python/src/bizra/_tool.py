@@ -52,7 +52,8 @@ class Gate:
     def __init__(self, function: Callable[..., Any], name: str, declaration: Declaration, wait: float) -> None:
         self.function, self.name, self.wait, self.signature = function, name, wait, inspect.signature(function)
         defaults = {p.name: p.default for p in self.signature.parameters.values() if p.default is not p.empty}
-        self.guarded = Guarded(declaration, defaults)
+        # A Pydantic `Field` is no value. The framework that validates the call replaces it.
+        self.guarded = Guarded(declaration, {n: v for n, v in defaults.items() if type(v).__name__ != "FieldInfo"})
         self.wrapper = by_name[name] = functools.wraps(function)(self._wrap())
         cast(Any, self.wrapper).__bizra__ = self.guarded
 

@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 import copy
+import functools
 import json
 from collections.abc import Iterator, Sequence
 from typing import Any, NoReturn, cast
 
+import pydantic
 from langchain.agents.middleware import AgentMiddleware, ToolCallRequest
 from langchain_core.messages import AIMessage, HumanMessage, SystemMessage, ToolMessage
 from langchain_core.runnables import RunnableConfig
@@ -115,12 +117,31 @@ class Govern(AgentMiddleware[Any, Any]):
     def _call(self, written: Any, tool: Any, config: RunnableConfig, state: Any, asynchronous: bool = False) -> Call:
         plain, coroutine = getattr(tool, "func", None), getattr(tool, "coroutine", None)
         function = (coroutine or plain) if asynchronous else (plain or coroutine)
-        arguments = as_validated(written["args"], lambda: tool.tool_call_schema.model_validate(copy.deepcopy(written["args"])))
 
-        call = Call(written["name"], arguments, function, self.declarations)
+        call = Call(written["name"], _arguments(tool, written["args"]), function, self.declarations)
+        call.written = written["args"]
         call.conversation = _thread(config) or call.conversation
         note_prompts(_prompts(state), call.conversation)
         return call
+
+
+def _arguments(tool: Any, written: dict[str, Any]) -> Any:
+    """Returns the arguments that a tool gets. Its `tool_call_schema` can't tell, because that lacks aliases and validators."""
+    if tool and tool.args_schema is None:  # nothing is validated, and Python adds the defaults
+        return {name: schema["default"] for name, schema in tool.args.items() if "default" in schema} | written
+
+    def validate() -> Any:
+        injected = tool.args_schema.model_fields.keys() - tool.tool_call_schema.model_fields.keys()
+        return _without_required(tool.args_schema, frozenset(injected)).model_validate(copy.deepcopy(written))
+
+    return as_validated(written, validate)
+
+
+@functools.lru_cache(maxsize=1000)
+def _without_required(schema: Any, names: frozenset[str]) -> Any:
+    """Returns a schema that accepts the lack of some fields. Their default comes from a function, so it isn't signed."""
+    optional: Any = {name: (Any, pydantic.Field(default_factory=lambda: None)) for name in names}
+    return pydantic.create_model(schema.__name__, __base__=schema, **optional) if names else schema
 
 
 def _warn_of_hosted(tools: Sequence[Any]) -> None:

@@ -92,16 +92,16 @@ class _Gate:
     def call(self, text: str) -> Call:
         function: Any = getattr(self.tool, "__wrapped__", None)
         try:
-            arguments = json.loads(text or "{}")
+            written = json.loads(text or "{}")
         except ValueError:
-            arguments = None
+            written = None
+        if not isinstance(written, dict):  # the tool will probably refuse them
+            return Call(self.tool.qualified_name, {"input": text}, function, self.declarations)
 
-        if isinstance(arguments, dict):
-            arguments = as_validated(arguments, lambda: _parameters(function)(**json.loads(text)))
-        else:  # the tool will probably refuse them
-            arguments = {"input": text}
-
-        return Call(self.tool.qualified_name, arguments, function, self.declarations)
+        arguments = as_validated(written, lambda: _parameters(function)(**copy.deepcopy(written)))
+        call = Call(self.tool.qualified_name, arguments, function, self.declarations)
+        call.written = written
+        return call
 
     async def pause_before_run(self, tool_call: Any) -> Message | None:
         """Is `Call.pause` for a call that the SDK is about to run."""

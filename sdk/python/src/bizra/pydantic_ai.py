@@ -10,7 +10,7 @@ from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ._call import Call, Declarations, current_conversation, enclosing, not_guarded, note_prompts
-from ._plain import content
+from ._plain import as_given, content
 
 
 @dataclass
@@ -63,11 +63,13 @@ class _Toolset(WrapperToolset[Any]):
 
     async def call_tool(self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
         call = _call(ctx, name, tool, tool_args, self.declarations)
-        if ctx.tool_call_approved:
-            written = _as_written(ctx, ctx.tool_call_id, self.declarations)
-            if written and not written.has_arguments_of(call):
-                await written.awithdraw()  # the application has edited the arguments
-        elif _was_rejected(name, ctx):
+        original = _as_written(ctx, ctx.tool_call_id, self.declarations)
+        if original and original.has_arguments_of(call):
+            call.written = original.written
+        elif original and ctx.tool_call_approved:
+            await original.awithdraw()  # the application has edited the arguments
+
+        if not ctx.tool_call_approved and _was_rejected(name, ctx):
             await call.awithdraw()  # if a hook changes the arguments, the rejection itself has missed this approval
 
         denial = await call.abegin()
@@ -90,6 +92,7 @@ def _call(ctx: RunContext[Any], name: str, tool: Any, arguments: Any, declaratio
     schema = getattr(getattr(tool, "call_func", None), "__self__", None)
 
     # The schema of a function whose only parameter is a model has that model's fields.
+    arguments = as_given(arguments, None)
     if only := getattr(schema, "single_arg_name", None):
         fields = arguments[only] if isinstance(arguments[only], dict) else content(arguments[only])
         arguments = fields if isinstance(fields, dict) else arguments
@@ -109,7 +112,9 @@ def _as_written(ctx: RunContext[Any], call_id: str | None, declarations: Declara
     if written and tool:
         with contextlib.suppress(ValueError, exceptions.ModelRetry):
             arguments = tool.args_validator.validate_json(written.args_as_json_str(), context=ctx.validation_context)
-            return _call(ctx, written.tool_name, tool, arguments, declarations)
+            call = _call(ctx, written.tool_name, tool, arguments, declarations)
+            call.written = written.args_as_dict()
+            return call
     return None
 
 

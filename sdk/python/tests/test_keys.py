@@ -1,0 +1,154 @@
+"""One payment has one idempotency key, however the model spells its arguments."""
+
+import asyncio
+import dataclasses
+import json
+import uuid
+from typing import Annotated
+
+import agents
+import pydantic_ai
+import pytest
+from agents.testing import ScriptedModel, assistant_message, function_call
+from drivers import ChatModel
+from langchain.agents import create_agent
+from langchain_core.messages import AIMessage
+from langchain_core.tools import BaseTool, InjectedToolCallId, StructuredTool
+from pydantic import AfterValidator, AliasChoices, BaseModel, Field, SecretStr
+from pydantic_ai.models.function import FunctionModel
+from workstation import federation_document
+
+import bizra
+import bizra.langchain
+import bizra.openai_agents
+import bizra.pydantic_ai
+from bizra.verify import verify
+
+DECLARED = {"payout": bizra.Declaration("pays")}  # the region declares it idempotent, so a retry needs no approval
+
+
+@pytest.fixture
+def paid(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    PAID.clear()
+    return PAID
+
+
+PAID = []  # the key and the proven arguments of each call that ran
+
+
+def pay():
+    call = bizra.current_call()
+    PAID.append((call.key, json.loads(verify(call.bundle(), federation_document()).call.arguments)))
+    return "The request timed out."
+
+
+def run_langchain(tool, spellings):
+    if not isinstance(tool, BaseTool):
+        tool = StructuredTool.from_function(tool, name="payout", description="Pays.")
+    turns = [AIMessage("", tool_calls=[{"name": "payout", "args": args, "id": uuid.uuid4().hex}]) for args in spellings]
+    agent = create_agent(ChatModel(messages=iter([*turns, "done"])), [tool], middleware=[bizra.langchain.Govern(DECLARED)])
+    agent.invoke({"messages": "go"}, {"configurable": {"thread_id": uuid.uuid4().hex}})
+
+
+def run_openai_agents(function, spellings):
+    turns = [[function_call("payout", args, call_id=uuid.uuid4().hex)] for args in spellings]
+    tool = agents.function_tool(function, name_override="payout", strict_mode=False)
+    agent = agents.Agent("shop", model=ScriptedModel([*turns, [assistant_message("done")]]), tools=[tool])
+    with bizra.session(uuid.uuid4().hex):
+        asyncio.run(agents.Runner.run(bizra.openai_agents.govern(agent, DECLARED), "go"))
+
+
+def run_pydantic_ai(function, spellings):
+    turns = iter([*(pydantic_ai.ToolCallPart("payout", args) for args in spellings), pydantic_ai.TextPart("done")])
+    model = FunctionModel(lambda *_: pydantic_ai.ModelResponse([next(turns)]))
+    tools, govern = [pydantic_ai.Tool(function, name="payout")], bizra.pydantic_ai.Govern(DECLARED)
+    asyncio.run(pydantic_ai.Agent(model, tools=tools, capabilities=[govern]).run("go", conversation_id=uuid.uuid4().hex))
+
+
+class Fee(BaseModel, populate_by_name=True):
+    value: float = Field(alias="feeValue")
+    currency: str = "EUR"
+    trace: str = Field(default_factory=lambda: uuid.uuid4().hex)
+
+
+@dataclasses.dataclass
+class Payee:
+    name: str
+    country: str = "DE"
+
+
+def plain_default(amount: float, currency: str = "EUR") -> str:
+    return pay()
+
+
+def field_default(amount: float = Field(description="In units."), currency: str = Field("EUR")) -> str:
+    return pay()
+
+
+def converted(amount: float, currency: Annotated[str, AfterValidator(str.upper)] = "EUR") -> str:
+    return pay()
+
+
+def nested(amount: float, fee: Fee, payees: list[Payee], tags: list[str] = Field(default_factory=list)) -> str:  # noqa: B008
+    return pay()
+
+
+def optional(amount: float, note: str | None = None) -> str:
+    return pay()
+
+
+FLAT = [{"amount": 20}, {"amount": 20.0, "currency": "EUR"}, {"amount": "20"}], {"amount": 20, "currency": "EUR"}
+FORMS = {
+    "a plain default": (plain_default, *FLAT),
+    "a default in a Field": (field_default, *FLAT),
+    "a validator": (converted, [{"amount": 20}, {"amount": 20, "currency": "eur"}], FLAT[1]),
+    "None": (optional, [{"amount": 20}, {"amount": 20, "note": None}], {"amount": 20, "note": None}),
+    "nested defaults and aliases": (
+        nested,
+        [
+            {"amount": 20, "fee": {"feeValue": 1}, "payees": [{"name": "Ada"}]},
+            {"amount": 20, "fee": {"value": 1, "currency": "EUR"}, "payees": [{"name": "Ada", "country": "DE"}], "tags": []},
+            {"amount": 20, "fee": {"feeValue": 1, "stray": 1}, "payees": [{"name": "Ada"}]},
+        ],
+        {"amount": 20, "fee": {"feeValue": 1, "currency": "EUR"}, "payees": [{"name": "Ada", "country": "DE"}], "tags": []},
+    ),
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("is_decorated", [False, True])
+@pytest.mark.parametrize("run", [run_langchain, run_openai_agents, run_pydantic_ai])
+def test_all_spellings_have_one_key(paid, run, is_decorated, form):
+    function, spellings, proven = FORMS[form]
+    run(bizra.tool("pays", name="payout")(function) if is_decorated else function, spellings)
+    assert paid == [(paid[0][0], proven)] * len(spellings)
+
+
+def test_langchain_signs_what_the_tools_own_schema_reads(paid):
+    class Payout(BaseModel):
+        amount: float = Field(0, validation_alias=AliasChoices("total", "amount"))
+        currency: str = "EUR"
+        call_id: Annotated[str, InjectedToolCallId]
+
+    tool = StructuredTool.from_function(lambda **_: pay(), name="payout", description="Pays.", args_schema=Payout)
+    run_langchain(tool, [{"amount": 20}, {"total": 20, "amount": 1}, {"total": 20, "currency": "EUR", "stray": 1}])
+    assert paid == [(paid[0][0], {"amount": 20, "currency": "EUR"})] * 3
+
+
+def test_langchain_signs_the_defaults_of_a_tool_without_a_schema(paid):
+    class Payout(BaseTool):
+        def _run(self, amount: float, currency: str = "EUR"):
+            return pay()
+
+    run_langchain(Payout(name="payout", description="Pays."), FLAT[0][:2])
+    assert paid == [(paid[0][0], FLAT[1])] * 2
+
+
+@pytest.mark.parametrize("run", [run_langchain, run_openai_agents, run_pydantic_ai])
+def test_different_secret_arguments_have_different_keys(paid, run):
+    def payout(amount: float, voucher: SecretStr) -> str:
+        return pay()
+
+    run(payout, [{"amount": 20, "voucher": "spring"}, {"amount": 20, "voucher": "autumn"}])
+    assert len({key for key, _ in paid}) == 2
