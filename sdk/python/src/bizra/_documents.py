@@ -16,7 +16,7 @@ def policy_hash(constitution: Object) -> str:
 def header(document: Object) -> Object:
     """Returns a document with the hash of its constitution in place of that, as in a bundle."""
     body = document.get("constitution")
-    return document | {"constitution": policy_hash(body)} if forms.is_object(body) else document
+    return document | {"constitution": policy_hash(body)} if isinstance(body, dict) else document
 
 
 class Document:
