@@ -351,7 +351,7 @@ func TestErase_FindsCustomerByContextAndCoversRetries(t *testing.T) {
 
 	first := pay("first", "order-a", "cus_NffrFeUfNV2Hib")
 	retry := pay("retry", "order-a", "cus_NffrFeUfNV2Hib")
-	pay("other", "order-b", "cus_Other")
+	pay("other", "order-b", "NffrFeUfNV2Hib_cus")
 	check.Must(v.region.Bundle(t.Context(), retry.Digest, true))
 	for _, command := range [][]string{{"log"}, {"ledger", "audit"}} {
 		found := search(command...)
@@ -378,6 +378,33 @@ func TestErase_FindsCustomerByContextAndCoversRetries(t *testing.T) {
 	}
 	if found := search("ledger", "audit"); !strings.Contains(found, "2 erased") {
 		t.Errorf("the audit says\n%s\nwant that it could not search two calls", found)
+	}
+}
+
+func TestErase_ShowsWhoseConversationItIs(t *testing.T) {
+	for name, days := range map[string]int{"indexed": 0, "pruned": agedDays} {
+		t.Run(name, func(t *testing.T) {
+			v := startAgingVoter(t, days, filepath.Join(t.TempDir(), "archive"))
+			for i, customer := range []string{"cus_7", "cus_8", "cus_70"} {
+				text := fmt.Sprintf(`{"name":"ticket-%d","context":{"user":%q}}`, i/2, customer)
+				meta := map[string]any{"conversation": attachment.Attachment{Text: text}}
+				v.call(fmt.Sprint("s", i), fmt.Sprint("order-", i), "tool", "ship", "meta", meta)
+			}
+			if days > 0 {
+				v.ageAndPrune()
+			}
+
+			var notes strings.Builder
+			run(t.Context(), []string{"ledger", "erase", "--session", "ticket-0"}, strings.NewReader(""), io.Discard, &notes)
+			for _, want := range []string{"2 calls", "order-0", `{"user":"cus_7"}`, `{"user":"cus_8"}`} {
+				if !strings.Contains(notes.String(), want) {
+					t.Errorf("the confirmation lacks %s:\n%s", want, &notes)
+				}
+			}
+			if strings.Contains(notes.String(), "cus_70") {
+				t.Errorf("the confirmation shows another conversation:\n%s", &notes)
+			}
+		})
 	}
 }
 

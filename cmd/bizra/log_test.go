@@ -127,10 +127,7 @@ func TestLog_FollowsAcrossRestore(t *testing.T) {
 	cmd.SetOut(&out)
 	cmd.SetErr(&said)
 	cmd.Flags().Bool(cli.JSONFlag, true, "")
-	filter, err := new(callview.FilterOptions).RowFilter()
-	if err != nil {
-		t.Fatal(err)
-	}
+	filter := new(callview.FilterOptions).RowFilter()
 
 	p := callview.NewPrinter(cmd)
 	if err := p.Follow(cmd, &restoredCalls{stop: stop}, wire.CallQuery{After: 90}, &filter); err != nil {

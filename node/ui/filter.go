@@ -91,19 +91,15 @@ func (f *filter) isSelective() bool {
 	return false
 }
 
-// expandShorthand moves filters such as agent:infra from the search text to the filters. The other words match every
-// word that begins with them.
+// expandShorthand moves filters such as agent:infra from the search text to the filters.
 func (f *filter) expandShorthand(names []string) {
 	var rest []string
 	for _, word := range strings.Fields(f.values.Get("text")) {
 		name, value, found := strings.Cut(word, ":")
-		switch {
-		case found && value != "" && name != "text" && slices.Contains(names, name):
+		if found && value != "" && name != "text" && slices.Contains(names, name) {
 			f.values.Set(name, value)
-		case strings.HasSuffix(word, "*"):
+		} else {
 			rest = append(rest, word)
-		default:
-			rest = append(rest, word+"*")
 		}
 	}
 
@@ -112,9 +108,6 @@ func (f *filter) expandShorthand(names []string) {
 		f.values.Set("text", strings.Join(rest, " "))
 	}
 }
-
-// searchText returns the search text as the user typed it.
-func (f *filter) searchText() string { return strings.ReplaceAll(f.values.Get("text"), "*", "") }
 
 // urlWith returns the address of a page with one filter changed. If value is "", the filter is removed.
 func (f *filter) urlWith(path, name, value string) string {
@@ -171,7 +164,7 @@ type logPage struct {
 func newLogPage(path string, f *filter, names ...string) logPage {
 	p := logPage{
 		Path:     path,
-		Search:   f.searchText(),
+		Search:   f.values.Get("text"),
 		Keep:     map[string]string{},
 		Back:     f.urlWith(path, "", ""),
 		Newest:   f.query.Before == 0,

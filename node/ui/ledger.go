@@ -26,10 +26,6 @@ func (h *Handler) showLedger(req *request) (*content, error) {
 	if err != nil {
 		return nil, err
 	}
-	if filters.values.Has("text") {
-		// The search takes only whole words.
-		filters.values.Set("text", filters.searchText())
-	}
 
 	page := &callsPage{
 		logPage: newLogPage("/ledger", filters, "gate", "session", "until"),

@@ -290,7 +290,7 @@ type CallQuery struct {
 	Rule         string // rule that applied to the call, or would have in audit mode
 	Session      string // ledger session or conversation
 	Result       string
-	Text         string // words to find in the command, arguments, context or other text; "ord*" matches a prefix
+	Text         string // whole words or values in the command, arguments or context; see calls.ParseTerms
 	Before       int64  // only calls before the one with this number
 	// After selects calls with a greater number, in ascending order. This includes old calls that arrive late.
 	After int64

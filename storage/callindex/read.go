@@ -91,7 +91,7 @@ func wordsOf(call *Row) string {
 		add(facetApprover, anyApprover)
 	}
 
-	for _, word := range calls.Words(&call.Call) {
+	for _, word := range calls.Tokens(&call.Call) {
 		text = append(append(text, word...), ' ')
 	}
 	return string(text)
@@ -134,12 +134,14 @@ func fullTextQuery(query *wire.CallQuery) string {
 	}
 
 	var words []string
-	for _, word := range calls.SearchWords(query.Text) {
-		term := `"` + word.Text + `"`
-		if word.IsPrefix {
-			term += " *"
+	for _, term := range calls.ParseTerms(query.Text) {
+		tokens := term.Tokens()
+		for _, token := range tokens {
+			words = append(words, `"`+token+`"`)
 		}
-		words = append(words, term)
+		if term.IsOpenEnd && len(tokens) > 0 {
+			words[len(words)-1] += " *"
+		}
 	}
 
 	// The index lacks the words of attachments, so each call with one is a candidate; see [Index.scan].
@@ -319,8 +321,8 @@ func (x *Index) matches(ctx context.Context, query *wire.CallQuery, row *Row, re
 		return false, err
 	}
 
-	words := calls.SearchWords(query.Text)
-	if len(words) == 0 {
+	terms := calls.ParseTerms(query.Text)
+	if len(terms) == 0 {
 		return true, nil
 	}
 	if err := row.ReadArguments(x.attachmentReader(ctx)); err != nil {
@@ -330,11 +332,11 @@ func (x *Index) matches(ctx context.Context, query *wire.CallQuery, row *Row, re
 		return false, err
 	}
 
-	hasWords := calls.HasWords(&row.Call, words)
-	if !hasWords && (row.ArgumentsState == wire.ArgumentsUnavailable || missing == wire.ArgumentsUnavailable) {
+	hasTerms := calls.HasTerms(&row.Call, terms)
+	if !hasTerms && (row.ArgumentsState == wire.ArgumentsUnavailable || missing == wire.ArgumentsUnavailable) {
 		result.unsearched++
 	}
-	return hasWords, nil
+	return hasTerms, nil
 }
 
 // List returns the calls that a query selects. A search may return fewer than the limit, or none, although

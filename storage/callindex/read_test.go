@@ -18,7 +18,7 @@ import (
 func TestList_TokenizerSplitsNoSearchWord(t *testing.T) {
 	var all strings.Builder
 	for r := range unicode.MaxRune {
-		if len(calls.SearchWords(string(r))) == 1 {
+		if len(calls.Term{Text: string(r)}.Tokens()) == 1 {
 			all.WriteRune(r)
 		}
 	}
@@ -29,7 +29,7 @@ func TestList_TokenizerSplitsNoSearchWord(t *testing.T) {
 		return w.Add(time.Now(), RowOf(wire.Call{Command: command}))
 	}))
 
-	for _, text := range []string{"RÉSUMÉ v2", "r*", all.String()} {
+	for _, text := range []string{"RÉSUMÉ_v2.txt", "r*", "*sumé_v*", all.String()} {
 		if found := searchIDs(t, x, text); len(found) != 1 {
 			t.Errorf("a search for %.20q finds %d calls, want one", text, len(found))
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// ListedMax is the most gaps, and the most erasures, that a [Coverage] lists. It counts all.
+// ListedMax is the most gaps, erasures or unconfirmed calls that a [Coverage] lists. It counts all.
 const ListedMax = 100
 
 // Coverage says what a list of calls has, and what it cannot have.
@@ -42,6 +42,10 @@ type Coverage struct {
 	Retries int64 `json:"retries,omitempty"`
 	// WithClaims counts the calls in the list with a condition that only their sender has cleared.
 	WithClaims int64 `json:"with_claims,omitempty"`
+
+	// Unconfirmed has the first calls in the list whose input is available, but does not confirm the leader's analysis.
+	Unconfirmed      []Doubt `json:"unconfirmed,omitempty"`
+	UnconfirmedCount int64   `json:"unconfirmed_count,omitempty"`
 
 	Recoveries []Recovery `json:"recoveries,omitempty"`
 
@@ -108,6 +112,12 @@ func (m *Missing) String() string {
 	return calls + " (" + strings.Join(reasons, "; ") + ")"
 }
 
+// Doubt says why the leader's analysis of a call is not confirmed.
+type Doubt struct {
+	Entry  int64  `json:"entry"`
+	Result string `json:"result"`
+}
+
 // Recovery is a restore of the region. Entries that it had acknowledged after the first Kept may be lost.
 type Recovery struct {
 	Kept int64        `json:"kept"`
@@ -150,6 +160,13 @@ func (c *Coverage) Statement() []string {
 			format.Count(c.WithClaims, "call", "calls"))
 	}
 
+	for _, doubt := range c.Unconfirmed {
+		say("entry %d: analysis %s", doubt.Entry, doubt.Result)
+	}
+	if more := c.UnconfirmedCount - int64(len(c.Unconfirmed)); more > 0 {
+		say("analysis NOT CONFIRMED for %s", format.Count(more, "more listed call", "more listed calls"))
+	}
+
 	if c.Uncertified > 0 && c.WithoutArguments.Unavailable+c.Unsearched.Unavailable > 0 {
 		say("an erasure is recognized only after it is certified; if you just erased arguments, rerun the audit later")
 	}
@@ -180,6 +197,29 @@ func (c *Coverage) Statement() []string {
 	}
 
 	return append(lines, "erasures: "+c.describeErasures())
+}
+
+func (c *Coverage) addListed(call *wire.Call) {
+	c.Listed++
+	c.WithoutArguments.add(call.ArgumentsState)
+	if call.Retries != 0 && call.Verdict == outcome.Allowed {
+		c.Retries++
+	}
+	if len(call.ClaimedCleared) > 0 {
+		c.WithClaims++
+	}
+}
+
+// addDoubt does nothing if result is "".
+func (c *Coverage) addDoubt(index int64, result string) {
+	if result == "" {
+		return
+	}
+
+	c.UnconfirmedCount++
+	if len(c.Unconfirmed) < ListedMax {
+		c.Unconfirmed = append(c.Unconfirmed, Doubt{Entry: index, Result: result})
+	}
 }
 
 func (c *Coverage) addErasure(recorded *entry.Entry) {

@@ -39,8 +39,8 @@ type Config struct {
 	Dir string
 
 	Query wire.CallQuery
-	// Select and Search are further filters, and may be nil. Only Search may look at a call's arguments.
-	Select, Search func(*wire.Call) bool
+	// Select is a further filter, or nil. It must not look at a call's arguments.
+	Select func(*wire.Call) bool
 
 	// Progress is called with the work that is done, and the total.
 	Progress func(done, total int64)
@@ -170,11 +170,12 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 
 	coverage := l.coverage
 	attachments := audit.NewAttachments(l.Source, l.Token)
+	analyses := newAnalysisChecker(l.view.RegionRules())
 	return l.readEntries(ctx, reader, func(recorded *entry.Entry, row *calls.Row) error {
 		coverage.Entries++
 		if row == nil {
 			coverage.Others++
-			return nil
+			return analyses.follow(recorded)
 		}
 		coverage.Calls++
 
@@ -199,13 +200,9 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 			return err
 		}
 
-		coverage.Listed++
-		if row.Retries != 0 && row.Verdict == outcome.Allowed {
-			coverage.Retries++
-		}
-		coverage.WithoutArguments.add(row.ArgumentsState)
-		if len(row.ClaimedCleared) > 0 {
-			coverage.WithClaims++
+		coverage.addListed(&row.Call)
+		if audit.IsAnalyzed(recorded) {
+			coverage.addDoubt(recorded.Index, analyses.findDoubt(recorded, reader.Document(), attached))
 		}
 		return visit(&row.Call)
 	})
@@ -269,13 +266,13 @@ func (l *listing) matchAttachments(row *calls.Row, read calls.ReadFunc) (isListe
 		missing, err = row.ReadConversation(read)
 	}
 
-	hasWords := calls.HasWords(call, calls.SearchWords(l.Query.Text)) && (l.Search == nil || l.Search(call))
+	hasTerms := calls.HasTerms(call, calls.ParseTerms(l.Query.Text))
 	switch {
-	case !hasWords && call.ArgumentsInvalid:
+	case !hasTerms && call.ArgumentsInvalid:
 		l.coverage.Unsearched.Invalid++
-	case !hasWords && missing == "":
+	case !hasTerms && missing == "":
 		l.coverage.Excluded++
-	case !hasWords:
+	case !hasTerms:
 		l.coverage.Unsearched.add(missing)
 	case !calls.HasEffects(call, l.Query.Effect):
 		l.coverage.Unsearched.ClaimedEffects++

@@ -35,6 +35,7 @@ type reportRig struct {
 	region      *testregion.Region
 	agent       *fsmtest.Sender
 	attachments []wire.EntryAttachment
+	forge       func(*outcome.Analysis) // changes the leader's analysis; may be nil
 }
 
 func newReportRig(t *testing.T) *reportRig {
@@ -64,6 +65,9 @@ func (s *reportRig) recordCall(session, order string, more map[string]any) {
 
 	proof := s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest()))
 	analysis := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Attachment{text}, 0)
+	if s.forge != nil {
+		s.forge(analysis)
+	}
 	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, analysis)).Receipts[0]
 	if !receipt.HasEntry {
 		s.t.Fatalf("the call has no entry: %s", receipt.Message())
@@ -309,14 +313,9 @@ func TestReport_DistinguishesErasedFromWithheldArguments(t *testing.T) {
 	coverage.Uncertified = 1
 	wantStatement(t, coverage, "no certified entry erased them", "an erasure is recognized only after it is certified")
 
-	byWords := s.config(wire.CallQuery{Tool: "ship", Text: "kept"})
-	byPattern := s.config(wire.CallQuery{Tool: "ship"})
-	byPattern.Search = func(call *wire.Call) bool { return strings.Contains(call.Arguments, "kept") }
-	for _, search := range []callreport.Config{byWords, byPattern} {
-		_, coverage := s.list(search)
-		wantStatement(t, coverage, "1 call matches: the list MAY BE INCOMPLETE",
-			"NOT SEARCHED: 3 calls (1 erased; 2 NOT SUPPLIED")
-	}
+	_, coverage = s.list(s.config(wire.CallQuery{Tool: "ship", Text: "kept"}))
+	wantStatement(t, coverage, "1 call matches: the list MAY BE INCOMPLETE",
+		"NOT SEARCHED: 3 calls (1 erased; 2 NOT SUPPLIED")
 
 	// The other filters exclude those calls, so nothing is in doubt.
 	_, coverage = s.list(s.config(wire.CallQuery{Session: "kept", Text: "kept"}))

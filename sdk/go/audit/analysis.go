@@ -41,7 +41,7 @@ func (a *audit) replayAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 		// If the call was analyzed under another policy, an earlier entry of this batch must activate that, so apply
 		// those entries first. If the call is the first entry, pass it on, and the state machine rejects it.
 		hasOtherRules := policy == nil || (entry.Analysis != nil && entry.Analysis.Policy != policy.ID)
-		if isCall(entry) && hasOtherRules {
+		if IsAnalyzed(entry) && hasOtherRules {
 			return max(i, 1), nil
 		}
 
@@ -49,7 +49,7 @@ func (a *audit) replayAnalyses(ctx context.Context, entries []*entry.Entry) (cov
 		if err != nil {
 			return 0, fmt.Errorf("audit: %w", err)
 		}
-		if !isCall(entry) {
+		if !IsAnalyzed(entry) {
 			continue
 		}
 
@@ -81,9 +81,9 @@ func (a *audit) readAttachments(ctx context.Context, e *entry.Entry) ([]attachme
 	return attachments, err
 }
 
-// isCall reports whether the entry is a transition to computing, which the leader analyzes. A step to any other state
-// is not analyzed.
-func isCall(entry *entry.Entry) bool {
+// IsAnalyzed reports whether the entry is a transition to computing, which the leader analyzes. A step to any other
+// state is not analyzed.
+func IsAnalyzed(entry *entry.Entry) bool {
 	if entry.Envelope == nil || entry.Envelope.Payload.Action != action.SessionTransition {
 		return false
 	}

@@ -49,7 +49,7 @@ func FuzzArguments(f *testing.F) {
 	f.Add(`{"a":1,"a":2}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		row := rowWithInput(t, text)
-		Words(&row.Call)
+		Tokens(&row.Call)
 		Shorten(&row.Call)
 		if len(row.Arguments) > listedArgumentsMax+len("…") {
 			t.Errorf("a list has %d bytes of arguments", len(row.Arguments))

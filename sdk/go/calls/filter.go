@@ -4,17 +4,15 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Matches reports whether a call passes all filters of a query that need no attachments. With [HasWords] and
+// Matches reports whether a call passes all filters of a query that need no attachments. With [HasTerms] and
 // [Row.MatchesSession], it is the definition of the filters. An index may narrow its search in any way, but must decide
 // with these functions.
 func Matches(query *wire.CallQuery, call *wire.Call) bool {
@@ -115,87 +113,4 @@ func EffectVocabulary() []string {
 	words = append(words, effect.Strings(effect.Verbs())...)
 	words = append(words, effect.Strings(effect.Nouns())...)
 	return append(words, effect.Strings(effect.Places())...)
-}
-
-// SearchWord is a word of [wire.CallQuery.Text].
-type SearchWord struct {
-	Text     string
-	IsPrefix bool
-}
-
-// SearchWords splits [wire.CallQuery.Text] into words. A word that ends in "*" is a prefix.
-func SearchWords(text string) (words []SearchWord) {
-	for _, word := range strings.FieldsFunc(text, func(r rune) bool { return isSeparator(r) && r != '*' }) {
-		if name := strings.ReplaceAll(word, "*", ""); name != "" {
-			words = append(words, SearchWord{Text: name, IsPrefix: strings.HasSuffix(word, "*")})
-		}
-	}
-	return words
-}
-
-// HasWords reports whether each of the words is among the [Words] of a call. It ignores case.
-func HasWords(call *wire.Call, wanted []SearchWord) bool {
-	if len(wanted) == 0 {
-		return true
-	}
-
-	words := Words(call)
-	for _, one := range wanted {
-		text := strings.ToLower(one.Text)
-		matches := func(word string) bool {
-			word = strings.ToLower(word)
-			return word == text || (one.IsPrefix && strings.HasPrefix(word, text))
-		}
-		if !slices.ContainsFunc(words, matches) {
-			return false
-		}
-	}
-	return true
-}
-
-// Words returns the words of a call that a text search can match.
-func Words(call *wire.Call) (words []string) {
-	texts := []string{
-		call.Command, call.Dir, call.Tool, call.AgentID, call.Agent, call.Person, call.Host, call.Rule,
-		wire.ShortID(call.Request),
-	}
-
-	// Decode the JSON before splitting it, or the n of an escaped line break would become part of the next word.
-	for _, encoded := range []string{call.Arguments, call.Context} {
-		if encoded == "" {
-			continue
-		}
-		if value, err := parseArguments(encoded); err == nil {
-			texts = appendScalars(texts, value)
-		} else { // a long context is truncated
-			texts = append(texts, encoded)
-		}
-	}
-
-	for _, text := range texts {
-		words = slices.AppendSeq(words, strings.FieldsFuncSeq(text, isSeparator))
-	}
-	return words
-}
-
-// appendScalars appends the names, strings and numbers in a JSON value.
-func appendScalars(texts []string, value pci.Value) []string {
-	switch value.Kind() {
-	case pci.ObjectKind:
-		for _, field := range value.Fields() {
-			texts = appendScalars(append(texts, field.Name), field.Value)
-		}
-	case pci.ArrayKind:
-		for _, element := range value.Elems() {
-			texts = appendScalars(texts, element)
-		}
-	default:
-		texts = append(texts, scalarText(value))
-	}
-	return texts
-}
-
-// isSeparator reports whether r separates the words of a text search.
-func isSeparator(r rune) bool {
-	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
 }

@@ -38,6 +38,8 @@ type CopyFinder struct {
 	Region *client.Client
 	// Progress is called during each pass over a pruned ledger, with the entries read and their total. It may be nil.
 	Progress func(done, total int64)
+	// OnCall is called with each call that the erasure selects, but not with its other attempts. It may be nil.
+	OnCall func(*wire.Call)
 }
 
 // FindCopies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure.
@@ -103,6 +105,7 @@ func (f CopyFinder) AttachmentsOfConversation(ctx context.Context, name, agent s
 type copySearch struct {
 	region  *client.Client
 	erasure Erasure
+	onCall  func(*wire.Call) // may be nil
 
 	found               map[string]bool                   // SHA-256 digests of the attachments to erase
 	conversationDigests map[string]bool                   // digests of the attachments that name a conversation
@@ -177,6 +180,7 @@ func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch
 	search := &copySearch{
 		region:              f.Region,
 		erasure:             erasure,
+		onCall:              f.OnCall,
 		found:               map[string]bool{},
 		conversationDigests: map[string]bool{},
 		requests:            map[int64]bool{},
@@ -351,6 +355,9 @@ func (s *copySearch) addByArguments(ctx context.Context) error {
 func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	if call.Entry == nil || call.IsEvent() {
 		return nil
+	}
+	if s.onCall != nil {
+		s.onCall(call)
 	}
 
 	matcher := s.matchers[identityOf(call)]

@@ -3,7 +3,6 @@ package callview
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -39,7 +38,6 @@ type FilterOptions struct {
 	text    string
 
 	denied bool
-	grep   string
 }
 
 // AddFilterFlags adds the filters that the index supports. They are the same as on the page.
@@ -62,31 +60,23 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f.StringVar(&opts.tool, "tool", "", "show only calls to this tool, in any case; mcp__* matches a prefix")
 	f.StringVar(&opts.rule, "rule", "", "show only calls that this rule decided, or would have decided in audit mode")
 	f.StringVar(&opts.session, "session", "", "show only calls in this conversation or ledger session")
-	f.StringVar(&opts.text, "text", "",
-		"show only calls with these words in their command, arguments or context; ord* matches a word's beginning")
+	f.StringVar(&opts.text, "text", "", "show only calls whose command, arguments or context have these whole words "+
+		`or values; "Ann Lee" in quotes is one value, and * at the start or end of a word matches anything`)
 }
 
 // AddRowFilterFlags adds the filters that the command itself applies to the calls from the index.
 func (opts *FilterOptions) AddRowFilterFlags(cmd *cobra.Command) {
-	f := cmd.Flags()
-	f.BoolVar(&opts.denied, "denied", false, "show only calls that were denied or held, or are reported as not run")
-	f.StringVar(&opts.grep, "grep", "", "show only calls whose command, rule or message matches this regular "+
-		"expression")
+	cmd.Flags().BoolVar(&opts.denied, "denied", false,
+		"show only calls that were denied or held, or are reported as not run")
 }
 
 // RowFilter returns the filter from the flags of [FilterOptions.AddRowFilterFlags].
-func (opts *FilterOptions) RowFilter() (filter calllog.Filter, err error) {
-	filter.Denied = opts.denied
-	if filter.Grep, err = regexp.Compile(opts.grep); err != nil {
-		return filter, usage.Errorf("--grep: %v", err)
-	}
-	return filter, nil
-}
+func (opts *FilterOptions) RowFilter() calllog.Filter { return calllog.Filter{Denied: opts.denied} }
 
 // HasFilter reports whether any filter is set.
 func (opts *FilterOptions) HasFilter() bool {
 	return cmp.Or(opts.since, opts.until, opts.agent, opts.person, opts.effect, opts.verdict,
-		opts.by, opts.tool, opts.rule, opts.session, opts.text, opts.grep) != "" || opts.denied
+		opts.by, opts.tool, opts.rule, opts.session, opts.text) != "" || opts.denied
 }
 
 // Query returns the query from the filters on the command line. from may be nil.
@@ -101,6 +91,11 @@ func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.Ca
 		Rule:    opts.rule,
 		Session: opts.session,
 		Text:    opts.text,
+	}
+
+	// A script whose variable is unset would list every customer.
+	if cmd.Flags().Changed("text") && strings.TrimSpace(opts.text) == "" {
+		return query, usage.Errorf("--text is empty: specify what to search for, or omit the flag")
 	}
 
 	if query.Since, err = option.ParseTime("since", opts.since); err != nil {
@@ -159,6 +154,9 @@ func NoteNoCalls(cmd *cobra.Command, from Source) error {
 		text += " To see the calls in `bizra dev`, add `--context " + format.Path(path) + "`."
 	}
 
+	if words, _ := cmd.Flags().GetString("text"); words != "" && !strings.Contains(words, "*") {
+		text += " --text matches whole words. To find part of one, write '*PART*'."
+	}
 	if rule, _ := cmd.Flags().GetString("rule"); rule != "" && !strings.Contains(rule, "/") {
 		text += " Rules outside the constitution are prefixed with their layer, as in region/" +
 			terminal.Escape(rule) + "."

@@ -61,14 +61,14 @@ document that the node sends. Reading from a node requires a login or a token wi
 
 With --calls, --csv or any "bizra log" filter, the audit also lists matching calls, oldest first. The
 list is built from the replay, with one row for each entry that has a verdict. It shows arguments only if
-they match the signed digest. It ends with a coverage statement that accounts for every entry, and names
-any gaps, erasures or recoveries. With --json, the output is an object with the fields calls, coverage
-and audit.
+they match the signed digest, and reruns the analysis of each, even if the replay began after it. It ends
+with a coverage statement that accounts for every entry, and names any gaps, erasures or recoveries. With
+--json, the output is an object with the fields calls, coverage and audit.
 
 The exit code is 0 if the ledger is valid and 3 if it is invalid. It is 1 if the ledger could not be
 checked, or if the source has lost inputs or did not supply arguments required for the list. It is 2 if
 a filter has a name or an effect that occurs in neither the ledger nor its constitutions. It is 8 if
-the ledger is valid, but the input of a call yields a different analysis than the leader recorded.
+the ledger is valid, but the input of a call does not confirm the analysis that the leader recorded.
 
 With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state,
 sessions and attachments without modifying them, and exits with 1 on any error.`,

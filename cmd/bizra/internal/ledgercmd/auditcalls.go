@@ -12,8 +12,8 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
-	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/protocol/federation"
@@ -67,6 +67,9 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	if err := report.checkAnalyses(); err != nil {
 		return err
 	}
+	if result.Coverage.UnconfirmedCount > 0 {
+		return trust.ErrNotConfirmed
+	}
 
 	if result.Coverage.WithoutArguments.Unavailable+result.Coverage.Unsearched.Unavailable > 0 {
 		return errors.New("the source did not supply the arguments for some calls, and no certified entry erased " +
@@ -92,13 +95,7 @@ func (opts *auditOptions) newListConfig(cmd *cobra.Command) (cfg callreport.Conf
 		return cfg, err
 	}
 
-	filter, err := opts.RowFilter()
-	if err != nil {
-		return cfg, err
-	}
-
-	cfg.Select = (&calllog.Filter{Denied: filter.Denied}).Selects
-	cfg.Search = (&calllog.Filter{Grep: filter.Grep}).Selects
+	cfg.Select = new(opts.RowFilter()).Selects
 	return cfg, nil
 }
 

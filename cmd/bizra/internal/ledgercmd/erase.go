@@ -39,7 +39,8 @@ type eraseOptions struct {
 	unknown bool
 	yes     bool
 
-	known []string // see [operate.CopyFinder.FindCopies]
+	known    []string // see [operate.CopyFinder.FindCopies]
+	selected conversations
 }
 
 func newCmdErase() *cobra.Command {
@@ -60,10 +61,10 @@ erased, but the exit code is 1. If the archive is not mounted, nothing is erased
 
 An erasure requires as many operator signatures as a change to the federation document (operators_needed).
 
-The command counts the attachments and prompts for confirmation first. If the voter never stored them,
-the request is still recorded, because a backup may contain them, but the exit code is 1. For a session
-or agent that the voter does not know, that requires --record-unknown, because the request would publish
-what may be a person's name.`,
+The command first counts the attachments, shows the context and the first call of each conversation,
+and prompts for confirmation. If the voter never stored the attachments, the request is still recorded,
+because a backup may contain them, but the exit code is 1. For a session or agent that the voter does not
+know, that requires --record-unknown, because the request would publish what may be a person's name.`,
 		Example: `  bizra ledger erase 9d61…
   bizra ledger erase --call 1042
   bizra ledger erase --session ticket-7 --agent shop
@@ -164,7 +165,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		preview += "\nIt also erases " + format.Count(len(copies), "attachment", "attachments") +
 			" from other attempts of the same calls, which contain copies of their arguments."
 	}
-	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "%s", preview); !agreed {
+	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "%s%s", preview, opts.selected); !agreed {
 		return err
 	}
 
@@ -214,7 +215,8 @@ func (opts *eraseOptions) findCopies(
 
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "searching the ledger", terminal.SizeUnknown, false)
 	defer bar.Finish()
-	finder := operate.CopyFinder{Region: region, Progress: bar.SetTotal}
+	opts.selected = conversations{}
+	finder := operate.CopyFinder{Region: region, Progress: bar.SetTotal, OnCall: opts.selected.add}
 
 	switch {
 	case opts.call != "":
@@ -296,9 +298,10 @@ func (opts *eraseOptions) eraseConversation(
 	}
 
 	const preview = "This permanently erases %s of the calls in conversation %q from every voter.\n" +
-		"Attachments that do not belong to a call, such as memories, are not erased."
+		"Attachments that do not belong to a call, such as memories, are not erased.%s"
 	count := format.Count(len(digests), "attachment", "attachments")
-	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, count, opts.session); !agreed {
+	agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, count, opts.session, opts.selected)
+	if !agreed {
 		return err
 	}
 	return opts.submitOrders(cmd, region, opts.splitIntoOrders(digests), incomplete)

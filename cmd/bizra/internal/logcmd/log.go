@@ -88,9 +88,7 @@ func (opts *logOptions) checkFlags() error {
 }
 
 func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
-	if f, err = opts.RowFilter(); err != nil {
-		return f, err
-	}
+	f = opts.RowFilter()
 	if opts.dir != "" {
 		if opts.WantsRegion() {
 			return f, usage.Errorf("--dir cannot be used with a region, which does not index directories: to search " +

@@ -61,7 +61,7 @@ func writeHookStatus(w io.Writer, status *homedir.Status) {
 			format.Count(status.Rejected, "record", "records"), filepath.Join(status.Dir, "rejected"))
 	}
 	if status.Errors > 0 {
-		fmt.Fprintf(w, "errors\t%d; run `bizra log --grep error --json` to see them\n", status.Errors)
+		fmt.Fprintf(w, "errors\t%d; see each call's message in `bizra log --json`\n", status.Errors)
 	}
 }
 

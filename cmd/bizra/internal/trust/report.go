@@ -79,7 +79,7 @@ const NotAttested = "committed, not attested: no other region has verified it, s
 
 // ErrNotConfirmed means that a bundle or a ledger is valid, but contradicts the leader's analysis of a call. It has an
 // exit code of its own.
-var ErrNotConfirmed = errors.New("NOT CONFIRMED: repeating the leader's analysis gave a different result")
+var ErrNotConfirmed = errors.New("NOT CONFIRMED: repeating the leader's analysis did not confirm it")
 
 // InputNotAttested is the caveat for the effects that a leader found in the input of a call.
 const InputNotAttested = "other regions do not check inputs; they rely on the leader's analysis"

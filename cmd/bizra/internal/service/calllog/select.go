@@ -2,7 +2,6 @@ package calllog
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // Source lists calls: a [Log] those of this machine, [client.Calls] those of a region.
@@ -20,9 +18,8 @@ type Source interface {
 
 // Filter selects calls by criteria that the index does not support. The zero value selects all.
 type Filter struct {
-	Denied bool           // see [wire.Call.IsStopped]
-	Grep   *regexp.Regexp // matches the command, the rule or the message
-	Dir    string         // the call ran in this directory or below it
+	Denied bool   // see [wire.Call.IsStopped]
+	Dir    string // the call ran in this directory or below it
 }
 
 // Selects reports whether a call passes the filter.
@@ -30,13 +27,7 @@ func (f *Filter) Selects(c *wire.Call) bool {
 	if f.Dir != "" && c.Dir != f.Dir && !strings.HasPrefix(c.Dir, strings.TrimSuffix(f.Dir, "/")+"/") {
 		return false
 	}
-	if f.Denied && !c.IsStopped() {
-		return false
-	}
-	if f.Grep == nil {
-		return true
-	}
-	return slices.ContainsFunc([]string{describe.Command(c, 0), c.Rule, c.Message}, f.Grep.MatchString)
+	return !f.Denied || c.IsStopped()
 }
 
 // Latest returns the latest selected calls, oldest first. It returns at most last calls, or all if last is 0.

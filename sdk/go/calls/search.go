@@ -1,0 +1,139 @@
+package calls
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Operators erase what a search lists, so a search for one customer must never list another. A term therefore matches
+// only a whole value or a whole word of one, and a word ends only at a space: cus_7 is no word of cus_7-b.
+
+// Term is a term of [wire.CallQuery.Text].
+type Term struct {
+	Text        string
+	IsOpenStart bool // it was written with a leading "*"
+	IsOpenEnd   bool // it was written with a trailing "*"
+}
+
+var quotedOrWord = regexp.MustCompile(`"[^"]+"|\S+`)
+
+// ParseTerms splits [wire.CallQuery.Text] at spaces, except between double quotes.
+func ParseTerms(text string) (terms []Term) {
+	for _, written := range quotedOrWord.FindAllString(text, -1) {
+		if len(written) > 2 && strings.HasPrefix(written, `"`) && strings.HasSuffix(written, `"`) {
+			written = written[1 : len(written)-1]
+		}
+		terms = append(terms, Term{
+			Text:        strings.Trim(written, "*"),
+			IsOpenStart: strings.HasPrefix(written, "*"),
+			IsOpenEnd:   strings.HasSuffix(written, "*"),
+		})
+	}
+	return terms
+}
+
+// HasTerms reports whether each term matches a value of a call, or a word of one. It ignores case.
+func HasTerms(call *wire.Call, terms []Term) bool {
+	if len(terms) == 0 {
+		return true
+	}
+
+	var candidates []string
+	for _, value := range searchedValues(call) {
+		value = strings.ToLower(value)
+		candidates = append(candidates, value)
+		for word := range strings.FieldsSeq(value) {
+			candidates = append(candidates, word, trimPunctuation(word))
+		}
+	}
+
+	for _, term := range terms {
+		term.Text = strings.ToLower(term.Text)
+		if !slices.ContainsFunc(candidates, term.matches) {
+			return false
+		}
+	}
+	return true
+}
+
+func (t Term) matches(text string) bool {
+	switch {
+	case t.IsOpenStart && t.IsOpenEnd:
+		return strings.Contains(text, t.Text)
+	case t.IsOpenStart:
+		return strings.HasSuffix(text, t.Text)
+	case t.IsOpenEnd:
+		return strings.HasPrefix(text, t.Text)
+	default:
+		return text == t.Text
+	}
+}
+
+// trimPunctuation removes the quotes, brackets and stops that prose or a shell command puts around a word.
+func trimPunctuation(word string) string {
+	return strings.TrimRight(strings.TrimLeft(word, "\"'`([{<"), "\"'`)]}>.,;:!?")
+}
+
+// searchedValues returns the texts of a call that a search covers.
+func searchedValues(call *wire.Call) []string {
+	values := []string{
+		call.Command, call.Dir, call.Tool, call.AgentID, call.Agent, call.Person, call.Host, call.Rule,
+		wire.ShortID(call.Request),
+	}
+
+	for _, encoded := range []string{call.Arguments, call.Context} {
+		if encoded == "" {
+			continue
+		}
+		if value, err := parseArguments(encoded); err == nil {
+			values = appendScalars(values, value)
+		} else { // a long context is truncated
+			values = append(values, strings.Split(encoded, `"`)...)
+		}
+	}
+	return values
+}
+
+// appendScalars appends the names, strings and numbers in a JSON value.
+func appendScalars(texts []string, value pci.Value) []string {
+	switch value.Kind() {
+	case pci.ObjectKind:
+		for _, field := range value.Fields() {
+			texts = appendScalars(append(texts, field.Name), field.Value)
+		}
+	case pci.ArrayKind:
+		for _, element := range value.Elems() {
+			texts = appendScalars(texts, element)
+		}
+	default:
+		texts = append(texts, scalarText(value))
+	}
+	return texts
+}
+
+// Tokens returns the runs of letters and digits in the values of a call. An index can use them as a prefilter.
+func Tokens(call *wire.Call) (tokens []string) {
+	for _, value := range searchedValues(call) {
+		tokens = slices.AppendSeq(tokens, strings.FieldsFuncSeq(value, isSeparator))
+	}
+	return tokens
+}
+
+// Tokens returns what is among the [Tokens] of every call that the term matches. With IsOpenEnd, the last one may only
+// be the beginning of a token.
+func (t Term) Tokens() []string {
+	tokens := strings.FieldsFunc(t.Text, isSeparator)
+	if t.IsOpenStart && len(tokens) > 0 {
+		return tokens[1:] // the first may be the end of a longer token
+	}
+	return tokens
+}
+
+func isSeparator(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
+}
