@@ -99,7 +99,7 @@ func explainRules(ruling *outcome.RuleDecision, reason, message string) string {
 	nextStep := explainReason(reason)
 	if ruling != nil && ruling.Request != 0 && reason == outcome.ReasonApprovalNeeded {
 		nextStep = fmt.Sprintf("The request in entry %d is pending. After an approver has signed it, "+
-			"retry the call with its ID in data.approval instead of data.request.", ruling.Request)
+			"retry the call with the receipt's call field in data.approval, and without data.request.", ruling.Request)
 	}
 	if ruling == nil || ruling.Rule == "" {
 		return nextStep

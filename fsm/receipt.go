@@ -1,10 +1,13 @@
 package fsm
 
 import (
+	"bytes"
 	"encoding/hex"
+	"strings"
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -35,6 +38,8 @@ type Receipt struct {
 	PolicyHash string `cbor:"20,keyasint,omitempty"`
 	// AheadMillis is how far TimeMillis is ahead of the leader's clock.
 	AheadMillis int64 `cbor:"29,keyasint,omitempty"`
+	// Call is the ID under which a held call can be approved, or "" if it has none.
+	Call string `cbor:"38,keyasint,omitempty"`
 }
 
 // Accepted reports whether the proof passed every gate and took effect.
@@ -64,11 +69,10 @@ func (r *Receipt) Finality(attestedSize int64) string {
 func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 	public := &outcome.Receipt{
 		Version:    receiptVersion,
-		Digest:     hexOf(r.Digest[:]),
 		EnvelopeID: r.EnvelopeID,
 		Code:       r.Code,
 		Name:       r.Code.String(),
-		Reason:     r.Reason,
+		Reason:     r.reasonToken(),
 		Message:    r.Message(),
 		Region:     r.Region,
 		Action:     r.Action,
@@ -77,6 +81,10 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 		Finality:   r.Finality(attestedSize),
 		Repeated:   r.Repeated,
 		PolicyHash: r.PolicyHash,
+		Call:       r.Call,
+	}
+	if r.Digest != [32]byte{} { // the node may have refused the envelope before it computed that
+		public.Digest = hexOf(r.Digest[:])
 	}
 	if r.HasEntry {
 		public.Index = &r.Index
@@ -88,6 +96,30 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 		public.ClockTime = outcome.Time(r.TimeMillis - r.AheadMillis)
 	}
 	return public
+}
+
+// reasonToken returns an identifier for programs. If Reason is a sentence, that is the code's name, as in
+// timestamp-stale. The sentence is then in the message.
+func (r *Receipt) reasonToken() string {
+	isSentence := strings.ContainsFunc(r.Reason, func(c rune) bool { return c != '-' && (c < 'a' || c > 'z') })
+	if r.Accepted() || (r.Reason != "" && !isSentence) {
+		return r.Reason
+	}
+
+	name := []byte(strings.TrimPrefix(r.Code.String(), "REJECT_"))
+	return strings.ReplaceAll(string(bytes.ToLower(name)), "_", "-")
+}
+
+// callIDOf returns the ID that an approver signs for a proof, or "" if the proof requests no approval.
+func callIDOf(proof *pci.Envelope) string {
+	if proof.Payload.Action == action.MemoryStore {
+		stored := memory.ReadStore(pci.ReadObject(proof.Payload.Data))
+		return stored.Call()
+	}
+	if request, isGiven := attachment.ParseDigest(proof.Payload.Data.At("request")); isGiven {
+		return hexOf(request.SHA256[:])
+	}
+	return ""
 }
 
 // receiptOf returns the receipt for the proof in an entry. If active is not nil, it adds details from the active
@@ -107,6 +139,9 @@ func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 		AgentID:     recorded.Envelope.Sender.AgentID,
 		Details:     out.Details,
 		AheadMillis: recorded.AheadMillis,
+	}
+	if out.Reason == outcome.ReasonApprovalNeeded {
+		receipt.Call = callIDOf(recorded.Envelope)
 	}
 	if active == nil {
 		return receipt
@@ -130,11 +165,10 @@ func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
 	// A rule's message is known only while the constitution that the proof was evaluated under is active.
 	if out.Ruling != nil && active.doc.PolicyHash() == recorded.Envelope.Payload.PolicyHash {
 		receipt.RuleMessage = ruleMessage(active.effective.Rules, out.Ruling)
-		if receipt.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
+		if receipt.Action == action.MemoryStore && receipt.Call != "" {
 			// An approver needs the ID under which this memory is approved. It depends on the salted digest of the
 			// memory's text.
-			s := memory.ReadStore(pci.ReadObject(recorded.Envelope.Payload.Data))
-			receipt.RuleMessage += " The call ID is " + s.Call() + "; it changes with the attachment's salt."
+			receipt.RuleMessage += " The call ID is " + receipt.Call + "; it changes with the attachment's salt."
 		}
 	}
 

@@ -1,11 +1,13 @@
 """Submits a tool call and ends its session, with Python's standard library and the openssl program.
 
-usage: python3 submit.py KEY_FILE
+usage: python3 submit.py KEY_FILE [--refund]
 
+With --refund, the call is a payment. The example requests approval, waits for it, retries, and writes bundle.json.
 KEY_FILE is an Ed25519 key without a passphrase. `bizra keygen --out agent.key` creates one.
 BIZRA_NODE names the node. In a closed region, an operator registers the key, and BIZRA_TOKEN has a token.
 """
-import base64, http.client, json, os, secrets, subprocess, sys, tempfile, urllib.error, urllib.parse, urllib.request, uuid
+import base64, collections, hashlib, http.client, json, math, os, secrets, subprocess, sys, tempfile, time, uuid
+import urllib.error, urllib.parse, urllib.request
 from datetime import datetime, timezone
 
 NODE = os.environ.get("BIZRA_NODE", "").split(",")[0].rstrip("/")
@@ -46,10 +48,19 @@ def blake3(data, chunk=0, root=ROOT):
         cv = compress(cv, block.ljust(64, b"\0"), chunk, len(block), flags)
     return cv
 
+def canonical(value):
+    return json.dumps(value, sort_keys=True, separators=(",", ":"))  # ASCII, as by default
+
 def digest(envelope):
     unsigned = {name: value for name, value in envelope.items() if name != "signature"}
-    canonical = json.dumps(unsigned, sort_keys=True, separators=(",", ":"))  # ASCII, as by default
-    return b"".join(w.to_bytes(4, "little") for w in blake3(b"bizra-pci-v1:" + canonical.encode()))
+    return b"".join(w.to_bytes(4, "little") for w in blake3(b"bizra-pci-v1:" + canonical(unsigned).encode()))
+
+def attach(text):
+    """Returns what a proof has in place of a text, and the attachment that goes with the proof."""
+    salt, counts = secrets.token_bytes(32), collections.Counter(text).values()
+    entropy = -sum(n / len(text) * math.log(n / len(text), len(counts)) for n in counts) if len(counts) > 1 else 0
+    signed = {"sha256": hashlib.sha256(salt + text.encode()).hexdigest(), "length": len(text), "entropy": round(entropy, 2)}
+    return signed, {"salt": salt.hex(), "text": text}
 
 def openssl(*args):
     try:
@@ -89,10 +100,16 @@ class NoRedirect(urllib.request.HTTPRedirectHandler):
     def redirect_request(self, *_):  # urllib would send the token to the other address
         sys.exit(f"{NODE} responded with a redirect: set BIZRA_NODE to the node's direct URL")
 
-def call(method, path, body=None):
+def key_token(key_file):
+    """Proves the agent's key for a minute. With it, the agent can read its own requests and bundles."""
+    expiry, origin = int(time.time()) + 60, "{federation}/{region}".format(**call("GET", "/v1/policy"))
+    signature = sign(key_file, f"bizra-reader-v1\n{origin}\n{expiry}\n".encode())
+    return f"{public_key(key_file)}.{expiry}.{signature.hex()}"
+
+def call(method, path, body=None, token=os.environ.get("BIZRA_TOKEN")):
     headers = {"Content-Type": "application/json"}
-    if os.environ.get("BIZRA_TOKEN"):
-        headers["Authorization"] = "Bearer " + os.environ["BIZRA_TOKEN"]
+    if token:
+        headers["Authorization"] = "Bearer " + token
     is_local = urllib.parse.urlsplit(NODE).hostname in ("localhost", "127.0.0.1", "::1")  # a proxy would ask its own machine
     opener = urllib.request.build_opener(NoRedirect, urllib.request.ProxyHandler({} if is_local else None))
     try:
@@ -101,7 +118,7 @@ def call(method, path, body=None):
                 return json.load(answer)
         except urllib.error.HTTPError as refused:  # the body is a receipt or a problem document
             answer = json.load(refused)
-            return answer if "name" in answer else sys.exit(f"{NODE}{path}: {answer.get('detail', refused)}")
+            return answer if "finality" in answer else sys.exit(f"{NODE}{path}: {answer.get('detail', refused)}")
     except (OSError, ValueError, http.client.HTTPException) as e:
         sys.exit(f"no node is responding at {NODE}: start `bizra dev`, or set BIZRA_NODE to the http:// URL of a node ({e})")
 
@@ -117,7 +134,7 @@ def agent_of(public):
             return "agent-" + public[:16]
         after = "?after=" + urllib.parse.quote(page["next"])
 
-def submit(key_file, agent_id, action, data, state_hash=""):
+def submit(key_file, agent_id, action, data, state_hash="", attachments=()):
     policy = call("GET", "/v1/policy")
     state_hash = state_hash or policy["document_digest"]  # a first call names the document, a later step the one before it
     envelope = {
@@ -131,7 +148,8 @@ def submit(key_file, agent_id, action, data, state_hash=""):
     }
     envelope["signature"] = {"algorithm": "ed25519", "value": sign(key_file, digest(envelope)).hex(),
                              "signed_fields": ["version", "envelope_id", "timestamp", "nonce", "sender", "payload", "metadata"]}
-    return call("POST", "/v1/proofs", json.dumps(envelope).encode())
+    submission = {"proof": envelope, "attachments": attachments} if attachments else envelope
+    return call("POST", "/v1/proofs", json.dumps(submission).encode())
 
 def show(receipt):
     if receipt["name"] != "SUCCESS":
@@ -139,15 +157,52 @@ def show(receipt):
     print(receipt["name"], receipt["state"], receipt["message"])
     return receipt
 
+def await_approval(key_file, agent_id, held):
+    print(f"held: an approver can run `bizra approve {held['call'][:12]}-{held['ruling']['request']}`", flush=True)
+    path = f"/v1/agents/{urllib.parse.quote(agent_id, safe='')}/requests/{held['call']}"
+    while (state := call("GET", path, token=key_token(key_file))["state"]) == "waiting":
+        time.sleep(1)
+    if state != "approved":
+        sys.exit(f"the request is {state}")
+
+def refund(key_file, agent_id, session):
+    """Returns the receipt of an allowed refund, and its bundle."""
+    arguments = {"order": "A-1042", "amount": 900}
+    signed_input, input_text = attach(canonical(arguments))
+    signed_key, key_text = attach(secrets.token_hex(32))  # store this key, and send it again if you retry the payment
+    signed_request, request_text = attach(canonical({"tool": "refund", "args": arguments}))
+    head = show(submit(key_file, agent_id, "session.open", session))["head"]
+
+    def attempt(more, *texts):  # an approval covers the digests, so every attempt has the same salts
+        data = {"session": session["session"], "tool": "refund", "input": signed_input, "meta": {"key": signed_key}, **more}
+        return submit(key_file, agent_id, "session.transition", data, head, [input_text, key_text, *texts])
+
+    receipt = attempt({})
+    if receipt.get("verdict") == "held":
+        receipt = attempt({"request": signed_request}, request_text)
+    if "call" in receipt:
+        await_approval(key_file, agent_id, receipt)
+        receipt = attempt({"approval": receipt["call"]})
+    show(receipt)
+
+    bundle = call("GET", f"/v1/proofs/{receipt['digest']}/bundle?wait=attested", token=key_token(key_file))
+    return receipt, {**bundle, "attachments": [input_text, key_text]}
+
 def main(key_file):
     agent_id, name = agent_of(public_key(key_file)), "python-" + secrets.token_hex(4)
-    first = show(submit(key_file, agent_id, "session.transition", {
-        "region": call("GET", "/v1/policy")["region"], "session": name, "tool": "Bash", "input": {"command": "echo naïve 😀"}}))
-    # A program that runs the command adds "previous": "done" or "failed" to its next step.
+    session = {"region": call("GET", "/v1/policy")["region"], "session": name}
+    if "--refund" in sys.argv:
+        first, bundle = refund(key_file, agent_id, session)
+        with open("bundle.json", "w") as f:
+            json.dump(bundle, f)
+        print("bundle.json proves entry", first["index"])
+    else:
+        first = show(submit(key_file, agent_id, "session.transition", {**session, "tool": "Bash", "input": {"command": "echo naïve 😀"}}))
+    # A program that runs the tool adds "previous": "done" or "failed" to its next step.
     show(submit(key_file, agent_id, "session.transition", {"session": name, "to": "terminated"}, first["head"]))
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
+    if sys.argv[2:] not in ([], ["--refund"]) or len(sys.argv) < 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__.strip())
     if not NODE.startswith(("http://", "https://")):
         sys.exit("set BIZRA_NODE to the URL of a node. This example cannot use an invitation, as the SDKs do")

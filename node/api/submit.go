@@ -16,6 +16,7 @@ import (
 	oteltrace "go.opentelemetry.io/otel/trace"
 
 	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
@@ -90,7 +91,23 @@ func (s *Server) submitBody(r *http.Request, media string) ([]ProofResult, error
 	}
 
 	receipt, err := s.submitOne(r, body)
-	return []ProofResult{{Receipt: receipt}}, err
+	result := s.inPublicForm(ProofResult{Receipt: receipt, Err: err})
+	return []ProofResult{result}, result.Err
+}
+
+// inPublicForm gives each kind of error one shape, whichever check has found it. A denied proof gets a receipt, and a
+// proof without a decision gets a problem document.
+func (s *Server) inPublicForm(result ProofResult) ProofResult {
+	if receipt := result.Receipt; receipt != nil && receipt.Code == pci.RejectInternalError && receipt.Index == nil {
+		return ProofResult{Err: internalFailure(receipt.Err())}
+	}
+
+	if reject, isDenied := errors.AsType[*pci.Reject](result.Err); isDenied && reject.Code != pci.RejectInternalError {
+		_, region, _ := strings.Cut(s.cfg.OriginLine, "/")
+		refusal := fsm.Receipt{Code: reject.Code, Reason: reject.Detail, Region: region}
+		return ProofResult{Receipt: refusal.Public(0)}
+	}
+	return result
 }
 
 // bodyMediaType returns the body's media type: JSON, which is the default, or NDJSON. It returns status 415 for any
@@ -240,10 +257,10 @@ func trimSpace(b []byte) []byte { return bytes.Trim(b, " \t\r\n") }
 func (s *Server) submitOne(r *http.Request, body []byte) (*outcome.Receipt, error) {
 	envelope := trimSpace(body)
 	if len(envelope) == 0 {
-		return nil, rejectionFailure(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope as JSON."))
+		return nil, pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope as JSON.")
 	}
 	if err := checkSecrets(envelope); err != nil {
-		return nil, rejectionFailure(err)
+		return nil, err
 	}
 
 	r, err := s.checkSender(r, envelope)
@@ -299,6 +316,15 @@ func (s *Server) submitAdoption(r *http.Request, _ args) (*reply, error) {
 	}
 	defer release()
 
+	receipt, err := s.adopt(r, body)
+	result := s.inPublicForm(ProofResult{Receipt: receipt, Err: err})
+	if result.Err != nil {
+		return nil, result.Err
+	}
+	return receiptReply(result.Receipt, false)
+}
+
+func (s *Server) adopt(r *http.Request, body []byte) (*outcome.Receipt, error) {
 	envelope, document, err := parseAdoption(body)
 	if err != nil {
 		return nil, err
@@ -309,19 +335,15 @@ func (s *Server) submitAdoption(r *http.Request, _ args) (*reply, error) {
 		// A decoding error can be ignored, because the queue decodes the proof in the same way and then rejects it.
 		if proof, err := submit.DecodedFrom(r.Context()).Add(envelope); err == nil {
 			if reject := checkNotRestart(proof); reject != nil {
-				return nil, rejectionFailure(reject)
+				return nil, reject
 			}
 		}
 	}
 
 	sender.ForwardToken()
-	receipt, err := s.submitInSlot(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
+	return s.submitInSlot(r.Context(), func(ctx context.Context) (*outcome.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})
-	if err != nil {
-		return nil, err
-	}
-	return receiptReply(receipt, false)
 }
 
 // parseAdoption splits an adoption into its proof and its federation document, both in canonical form. An error is a
@@ -439,7 +461,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error
 		return nil, tooManyLinesFailure(len(lines))
 	}
 	if len(lines) == 0 {
-		return nil, rejectionFailure(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope per line."))
+		return nil, failf(http.StatusBadRequest, "The body is empty: send one envelope per line.")
 	}
 
 	results := make([]ProofResult, len(lines))
@@ -482,7 +504,7 @@ func (s *Server) linesReply(r *http.Request, results []ProofResult) *reply {
 	packed := prefersPacked(r)
 	for _, o := range results {
 		s.metrics.observeProof(o)
-		s.writeResultLine(r.Context(), b, o, packed)
+		s.writeResultLine(r.Context(), b, s.inPublicForm(o), packed)
 	}
 
 	return &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: b.Bytes(), applied: -1}

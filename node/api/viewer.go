@@ -94,7 +94,8 @@ func (v view) checkMayView(who *auth.Principal, index int64) error {
 		"can view it. %s", index, agentAuthAdvice))
 }
 
-const agentAuthAdvice = "To authenticate as an agent, use --key FILE or an SDK."
+const agentAuthAdvice = "To authenticate as an agent, use --key FILE, an SDK, or a key token as the bearer token " +
+	"(see \"Prove a key\" in the HTTP reference)."
 
 // deniedError returns the error for a sender that is neither a reader nor the right agent. The message has the rule,
 // followed by why the sender is not a reader, which also decides between status 401 and 403.

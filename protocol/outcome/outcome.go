@@ -57,7 +57,7 @@ const (
 // Receipt is the result of one proof.
 type Receipt struct {
 	Version    int      `json:"version"`
-	Digest     string   `json:"digest"` // envelope digest, 64 hexadecimal digits
+	Digest     string   `json:"digest"` // 64 hexadecimal digits; empty if the envelope failed the first checks
 	EnvelopeID string   `json:"envelope_id"`
 	Code       pci.Code `json:"code"`
 	Name       string   `json:"name"`             // name of the code, such as REJECT_SCHEMA
@@ -76,6 +76,8 @@ type Receipt struct {
 	Repeated bool   `json:"repeated"` // a retry returned the first attempt's receipt
 	// PolicyHash is the hash of the active constitution, if the proof was rejected for referencing a different one.
 	PolicyHash string `json:"policy_hash,omitempty"`
+	// Call is the ID of a held call that has requested approval. After the approval, send it in data.approval.
+	Call string `json:"call,omitempty"`
 }
 
 // Accepted reports whether the proof took effect. That includes a call that the region only recorded, so use

@@ -145,13 +145,18 @@ func (r *Request) Verify() error {
 }
 
 // Details verifies the request with [Request.Verify] and returns what the call would do. For a memory, the arguments
-// are its text and the fields of [RequestedMemory]. Details returns [ErrNoText] if the request has no text. If it
-// returns any other error, do not approve the call.
+// are its text and the fields of [RequestedMemory]. Details returns [ErrNoText] if the request has neither a text
+// nor a signed input. If it returns any other error, do not approve the call.
 //
 // For a disclosed call, Details returns the signed arguments and directory, regardless of the request's text.
 func (r *Request) Details() (*RequestText, error) {
+	// An approval covers the signed input, so that is enough to show, although it has no context.
 	if r.Text == "" {
-		return nil, ErrNoText
+		details := &RequestText{Tool: r.Tool}
+		if r.Bound == "" || r.applyBoundInput(details) != nil {
+			return nil, ErrNoText
+		}
+		return details, nil
 	}
 	if err := r.Verify(); err != nil {
 		return nil, err

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
 import httpx
 import pytest
@@ -285,6 +286,30 @@ def test_signing_in_another_language(region: Region, tmp_path: Path) -> None:
 
     command, expected = block(HTTP, heading, "console").removeprefix("$ ").split("\n", 1)
     assert output(run(tmp_path, "sh", "-ec", command, BIZRA_NODE=region.url)) == expected
+
+
+def test_a_refund_without_an_sdk(region: Region, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(CLONE / "sdk/python/src")
+    from bizra.verify import require_proof
+
+    key = region.home / "refunds.key"
+    region.operator(f"bizra keygen --out {key}; bizra access register --owner shop refunds={key}")
+    token = region.operator("bizra access token --name refunds-token --role agent").strip()
+
+    command = [sys.executable, CLONE / "docs/examples/submit.py", key, "--refund"]
+    env = os.environ | {"BIZRA_NODE": region.url, "BIZRA_TOKEN": token}
+    with subprocess.Popen(command, cwd=tmp_path, env=env, stdout=subprocess.PIPE, text=True) as example:
+        try:
+            approve = next(line.split("`")[1] for line in example.stdout or [] if line.startswith("held"))
+            assert "A-1042" in region.operator(approve + " --show")
+            region.operator(approve + " --yes")
+            assert example.wait(60) == 0
+        finally:
+            example.kill()
+
+    bundle, document = tmp_path / "bundle.json", region.operator("bizra federation show --json")
+    expected: dict[str, Any] = {"region": "eu", "agent": "refunds", "tool": "refund", "max_age": 300, "allow_unattested": True}
+    assert require_proof(bundle, document, arguments={"order": "A-1042", "amount": 900}, **expected)
 
 
 def test_the_worked_example_is_accepted(region: Region, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -91,6 +91,10 @@ func NewPendingCall(request *wire.Request) PendingCall {
 			"if this is a read replica, use a voter; otherwise approve the call on the agent's machine"
 	case err != nil:
 		call.Warning = err.Error()
+
+		// The text is unusable, but the signed input may still show what the agent has tried.
+		call.Text = ""
+		_ = call.parseDetails() // the warning stands in any case
 	}
 	return call
 }

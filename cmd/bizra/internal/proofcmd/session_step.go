@@ -173,7 +173,8 @@ func adviceInFlags() []string {
 		"Include data.request to send the call to its approvers. " +
 			"After one of them signs approval.grant, retry the call with its ID in data.approval instead.",
 		"", // see [sessionStepOptions.approvalAdvice]
-		"retry the call with its ID in data.approval instead of data.request.", "rerun this command.",
+		"retry the call with the receipt's call field in data.approval, and without data.request.",
+		"rerun this command.",
 
 		"Send data.input. If you send it", "Remove --attachments none, and pass --args. If you send the input",
 		"data.input", "--args",
