@@ -21,6 +21,7 @@ import (
 
 // The properties of a table. They change in the same commit as the rows.
 const (
+	propertyFormat      = "bizra.format" // see [Format]
 	propertyOrigin      = "bizra.origin"
 	propertySize        = "bizra.size"
 	propertyCertificate = "bizra.certificate"
@@ -34,6 +35,17 @@ var ErrInvalid = errors.New("the table is not valid")
 
 // ErrOtherLedger means that the source's ledger does not begin with the entries of the table.
 var ErrOtherLedger = errors.New("the ledger does not extend the table")
+
+// ErrOtherFormat means that another release has written a table, whose columns this one cannot derive.
+var ErrOtherFormat = errors.New("the table has another format version")
+
+// checkFormat returns [ErrOtherFormat] unless a table has this release's [Format].
+func checkFormat(t *table.Table) error {
+	if format := t.Properties()[propertyFormat]; format != Format {
+		return fmt.Errorf("%w, %.20q instead of %q", ErrOtherFormat, format, Format)
+	}
+	return nil
+}
 
 var errBehind = errors.New("the table is newer than the node or backup")
 

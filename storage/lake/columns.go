@@ -23,6 +23,10 @@ const (
 	millisMax  = 253_402_300_799_999 // the end of the year 9999, the last that all engines can show
 )
 
+// Format is the version of a table's columns and of their meaning. Raise it with any change to [Schema] or to the
+// result of [rowOf]. Every version keeps the columns idx and entry, and the table's properties.
+const Format = "1"
+
 // Schema returns the columns of a table. A column is null if the entry has nothing for it.
 func Schema() *arrow.Schema {
 	long := arrow.PrimitiveTypes.Int64
@@ -50,8 +54,8 @@ func Schema() *arrow.Schema {
 // A row has the value of each column that is not null: an int64, arrow.Timestamp, float64, string or []string.
 type row map[string]any
 
-// rowOf derives a row from its entry alone, so that rows can be verified in any order. A change here makes existing
-// tables fail verification.
+// rowOf derives a row from its entry alone, so that rows can be verified in any order. A change here, or in package
+// calls, requires a new [Format].
 func rowOf(e *entry.Entry, text string) row {
 	r := make(row, 32)
 	r["idx"] = e.Index

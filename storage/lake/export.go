@@ -123,7 +123,8 @@ func Follow(
 		}}
 		if err := x.run(ctx); ctx.Err() == nil {
 			wrongContent := errors.Is(err, ErrInvalid) || errors.Is(err, ErrOtherLedger)
-			wrongFormat := errors.Is(err, table.ErrSchema) || errors.Is(err, table.ErrMisleading)
+			wrongFormat := errors.Is(err, ErrOtherFormat) || errors.Is(err, table.ErrSchema) ||
+				errors.Is(err, table.ErrMisleading)
 			if backup.IsPermanent(err) || wrongContent || wrongFormat {
 				return err
 			}
@@ -178,7 +179,13 @@ func (x *export) attempt(ctx context.Context) (err error) {
 		}
 	}
 
+	// Create reports any fault in loading.
+	if existing, err := x.Lake.LoadAny(ctx, x.head.name()); err == nil && checkFormat(existing) != nil {
+		return fmt.Errorf("%w: export to a new lake, or use the release that wrote it", checkFormat(existing))
+	}
+
 	t, err := x.Lake.Create(ctx, x.head.name(), Schema(), map[string]string{
+		propertyFormat: Format,
 		propertyOrigin: x.head.OriginLine,
 		propertySize:   "0",
 	})

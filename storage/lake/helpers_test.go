@@ -194,7 +194,13 @@ func readTable(t testing.TB, cfg Config, name table.Name) ([]row, map[string]str
 
 // forgeLake returns a new lake with a table that has any rows and properties.
 func forgeLake(t testing.TB, name table.Name, rows []row, properties map[string]string) *table.Lake {
-	l, schema := check.Must(table.Open(t.Context(), t.TempDir(), nil)), Schema()
+	return forgeLakeWithSchema(t, name, Schema(), rows, properties)
+}
+
+func forgeLakeWithSchema(
+	t testing.TB, name table.Name, schema *arrow.Schema, rows []row, properties map[string]string,
+) *table.Lake {
+	l := check.Must(table.Open(t.Context(), t.TempDir(), nil))
 	b := array.NewRecordBuilder(memory.DefaultAllocator, schema)
 	for _, r := range rows {
 		for i, column := range b.Fields() {

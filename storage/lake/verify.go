@@ -26,6 +26,8 @@ type finding struct {
 	index int64
 	leaf  tlog.Hash
 	fault string // "" if there is none
+
+	isUnreadable bool // the fault is that the entry cannot be parsed
 }
 
 type verifier struct {
@@ -34,11 +36,16 @@ type verifier struct {
 	has    signed
 	leaves *os.File // the hash of each row's entry, at the row's index; zeros if there is no such row
 	first  finding  // the fault with the lowest index
+
+	otherFormat error // nil if the table has this release's format
 }
 
 // Verify checks a table's certificate against cfg.Document, recomputes the root, and derives every column again. It
 // needs 32 bytes of temporary disk space for each row. An error that wraps [ErrInvalid] names the first row that
 // differs.
+//
+// For a table of another [Format], it checks only the certificate, the root and the columns idx and entry. If they are
+// valid, the error wraps [ErrOtherFormat], because anyone who changes a column can change the version too.
 //
 // A source of the same origin must continue the table. Its hashes also name a changed entry where no signature shows
 // the change.
@@ -50,7 +57,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 		}
 	}()
 
-	if checker.table, err = cfg.Lake.Load(ctx, name, Schema()); err != nil {
+	if err := checker.load(ctx, name); err != nil {
 		return r, err
 	}
 
@@ -84,12 +91,26 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	if err := checker.rows(ctx); err != nil {
 		return r, err
 	}
-	if err := cmp.Or(checker.table.Check(ctx), found); err != nil || checker.Source == nil {
-		return r, err
+	if checker.otherFormat == nil {
+		found = cmp.Or(checker.table.Check(ctx), found)
+	}
+	if found == nil && checker.Source != nil {
+		r.Attested = head.Size
+		found = head.continues(ctx, checker.Source, checker.has)
+	}
+	return r, cmp.Or(found, checker.otherFormat)
+}
+
+// load loads the table, and requires the columns of this release only if it has its format.
+func (v *verifier) load(ctx context.Context, name table.Name) (err error) {
+	if v.table, err = v.Lake.LoadAny(ctx, name); err != nil {
+		return err
 	}
 
-	r.Attested = head.Size
-	return r, head.continues(ctx, checker.Source, checker.has)
+	if v.otherFormat = checkFormat(v.table); v.otherFormat == nil {
+		v.table, err = v.Lake.Load(ctx, name, Schema())
+	}
+	return err
 }
 
 func (v *verifier) rows(ctx context.Context) (err error) {
@@ -101,7 +122,12 @@ func (v *verifier) rows(ctx context.Context) (err error) {
 	if err := errors.Join(os.Remove(v.leaves.Name()), v.leaves.Truncate(v.has.Size*tlog.HashSize)); err != nil {
 		return err
 	}
-	if err := v.scan(ctx, checkColumns, v.place); err != nil {
+
+	check := checkColumns
+	if v.otherFormat != nil {
+		check = nil
+	}
+	if err := v.scan(ctx, check, v.place); err != nil {
 		return err
 	}
 
@@ -111,6 +137,11 @@ func (v *verifier) rows(ctx context.Context) (err error) {
 	}
 	if root != v.has.Root {
 		return v.locate(ctx)
+	}
+
+	// The root shows that the region has written this entry.
+	if v.first.isUnreadable {
+		return fmt.Errorf("row %d has an entry that this release cannot read: upgrade bizra-lake", v.first.index)
 	}
 	if v.first.fault != "" {
 		return fmt.Errorf("%w: row %d %s", ErrInvalid, v.first.index, v.first.fault)
@@ -148,7 +179,8 @@ func (v *verifier) note(f finding) {
 	}
 }
 
-// scan checks each row by itself, on several processors, and calls found with the results, one at a time.
+// scan checks each row by itself, on several processors, and calls found with the results, one at a time. If check
+// is nil, it only hashes the entries, which a later release may have written.
 func (v *verifier) scan(ctx context.Context, check func(*entry.Entry, row) string, found func(finding) error) error {
 	var done int64
 	startChecks := func(ctx context.Context, start func(func() ([]finding, error)) bool) error {
@@ -192,8 +224,13 @@ func checkBatch(batch arrow.RecordBatch, check func(*entry.Entry, row) string) [
 		text, _ := stored["entry"].(string)
 		f.index, _ = stored["idx"].(int64)
 		f.leaf = tlog.RecordHash([]byte(text))
+		if check == nil {
+			continue
+		}
+
 		if e, err := entry.Parse([]byte(text)); err != nil {
 			f.fault = fmt.Sprintf("has a modified entry: %.200q", err)
+			f.isUnreadable = true
 		} else if e.Index != f.index {
 			f.fault = fmt.Sprintf("was renumbered: its entry has index %d", e.Index)
 		} else {

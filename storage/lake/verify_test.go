@@ -1,6 +1,8 @@
 package lake
 
 import (
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -69,6 +71,52 @@ func TestVerify_ChecksEveryColumn(t *testing.T) {
 				wantError(t, err, ErrInvalid, fmt.Sprintf("row %d %s", index, says))
 			})
 		}
+	}
+}
+
+func TestVerify_ChecksOnlyEntriesOfOtherFormat(t *testing.T) {
+	s := newSource(t, oneRegion()).calls()
+	f := newForgery(t, s, s.Document())
+	f.properties[propertyFormat] = "2"
+
+	renamed := Schema().Fields()
+	renamed[2].Name = "actor"
+	for name, fields := range map[string][]arrow.Field{"a renamed column": renamed, "other values": Schema().Fields()} {
+		t.Run(name, func(t *testing.T) {
+			configOf := func(rows []row) Config {
+				forged := forgeLakeWithSchema(t, s.name(), arrow.NewSchema(fields, nil), rows, f.properties)
+				return Config{Lake: forged, Source: s, Document: s.Document()}
+			}
+			f.rows[1]["tool"] = "derived in another way"
+
+			report, err := Verify(t.Context(), configOf(f.rows), s.name())
+			wantError(t, err, ErrOtherFormat, `"2"`)
+			check.Equal(t, errors.Is(err, ErrInvalid), false)
+			check.Equal(t, report.Entries, int64(len(f.rows)))
+
+			_, err = Verify(t.Context(), configOf(f.rows[1:]), s.name())
+			wantError(t, err, ErrInvalid, "row 0 is missing")
+
+			_, err = Export(t.Context(), configOf(f.rows))
+			wantError(t, err, ErrOtherFormat, "export to a new lake")
+		})
+	}
+}
+
+// TestRowOf_MatchesFormat fails if a change would make this release call the tables of the last one invalid.
+func TestRowOf_MatchesFormat(t *testing.T) {
+	golden := map[string]string{"1": "e4f0ff869c93b143"}
+
+	s := newSource(t, oneRegion()).calls()
+	sum := sha256.New()
+	fmt.Fprintln(sum, Schema())
+	for _, derived := range newForgery(t, s, s.Document()).rows {
+		delete(derived, "entry")
+		fmt.Fprintln(sum, derived)
+	}
+
+	if got := fmt.Sprintf("%.8x", sum.Sum(nil)); got != golden[Format] {
+		t.Errorf("the columns have changed: raise Format, and add it here with %q", got)
 	}
 }
 

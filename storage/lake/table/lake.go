@@ -156,6 +156,11 @@ func (l *Lake) Load(ctx context.Context, name Name, schema *arrow.Schema) (*Tabl
 	return l.load(ctx, name, schema, nil)
 }
 
+// LoadAny is like [Lake.Load] for a table with any columns. The result must only be scanned.
+func (l *Lake) LoadAny(ctx context.Context, name Name) (*Table, error) {
+	return l.load(ctx, name, nil, nil)
+}
+
 // Create loads a table to write to it. If there is none, it creates one with the given properties, partitioned by the
 // day of the first column that is a timestamp (microseconds, UTC).
 func (l *Lake) Create(
@@ -193,6 +198,10 @@ func (l *Lake) load(
 		return nil, errors.New("a name must not be empty, start with a dot or contain a slash")
 	}
 
+	if schema == nil {
+		return l.open(ctx, id, 0)
+	}
+
 	want, err := ice.ArrowSchemaToIcebergWithFreshIDs(schema, false)
 	if err != nil {
 		return nil, err
@@ -215,12 +224,18 @@ func (l *Lake) load(
 		}
 	}
 
+	t, err := l.open(ctx, id, clock)
+	if err == nil && columns(t.ice.Schema()) != columns(want) {
+		return nil, fmt.Errorf("%w: got columns (%s), want (%s)", ErrSchema, columns(t.ice.Schema()), columns(want))
+	}
+	return t, err
+}
+
+// open loads a table whose timestamp column has the index clock.
+func (l *Lake) open(ctx context.Context, id ice.Identifier, clock int) (*Table, error) {
 	t, err := l.catalog.LoadTable(ctx, id)
 	if err != nil {
 		return nil, err
-	}
-	if columns(t.Schema()) != columns(want) {
-		return nil, fmt.Errorf("%w: got columns (%s), want (%s)", ErrSchema, columns(t.Schema()), columns(want))
 	}
 	return &Table{l, ice.New(id, t.Metadata(), t.MetadataLocation(), t.FS, noRetry{l.catalog}), clock}, nil
 }

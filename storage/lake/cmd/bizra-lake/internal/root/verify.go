@@ -25,6 +25,11 @@ func (c *command) verify(ctx context.Context, location string) error {
 
 	for _, name := range names {
 		r, err := lake.Verify(ctx, c.Config, name)
+		if errors.Is(err, lake.ErrOtherFormat) {
+			fmt.Fprintf(c.out, "%s: the columns idx and entry are valid: %d entries, root %s\n",
+				r.OriginLine, r.Entries, r.Root)
+			err = fmt.Errorf("%w, so its other columns were NOT CHECKED: verify it with the release that wrote it", err)
+		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%q: %w", name.Namespace+"/"+name.Table, err))
 			continue
