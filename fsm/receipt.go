@@ -101,8 +101,8 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 // reasonToken returns an identifier for programs. If Reason is a sentence, that is the code's name, as in
 // timestamp-stale. The sentence is then in the message.
 func (r *Receipt) reasonToken() string {
-	isSentence := strings.ContainsFunc(r.Reason, func(c rune) bool { return c != '-' && (c < 'a' || c > 'z') })
-	if r.Accepted() || (r.Reason != "" && !isSentence) {
+	isToken := r.Reason != "" && strings.Trim(r.Reason, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+	if isToken || r.Accepted() {
 		return r.Reason
 	}
 

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestApprover_MustBeAuthorized(t *testing.T) {
@@ -125,6 +126,16 @@ func TestApprover_TeamSignatureHasNoSubstitute(t *testing.T) {
 	// Without a request, the owner can sign. That does not satisfy the rule.
 	r.MustAccept(r.EndApprovalProof("one", asked), r.ApproveProof("boss", asked, "request", 0))
 	r.MustDeny(r.ApprovedRefundProof("one", 900), "approval-expired")
+}
+
+func TestApprover_SignsCallIDOfHeldReceipt(t *testing.T) {
+	r := fsmrig.NewRefundRig(t, fsmrig.FinanceApproverRule)
+	unrequested := r.SubmitExpect(pci.RejectFateViolation, r.RefundProof("one", 900))
+	check.Equal(t, unrequested.Public(0).Call, "")
+
+	held := r.SubmitExpect(pci.RejectFateViolation, r.RequestProof("one", 900))
+	r.MustAccept(r.ApproveProof("fay", r.WantRequestState(900, outcome.RequestPending)))
+	r.MustAccept(r.RefundProof("one", 900, "approval", held.Public(0).Call))
 }
 
 func TestApprover_RulesOfDifferentTeamsDenyCall(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -102,7 +101,7 @@ func TestBundle_SurvivesPolicyChangeButNotKeyChange(t *testing.T) {
 
 			// A verifier needs the call's constitution to repeat the analysis.
 			bundle := check.Must(certificate.ParseBundle(body))
-			check.Equal(t, bundle.Documents, []entry.Adoption{{Version: first.Version, Document: first.Canonical()}})
+			check.Equal(t, string(bundle.Constitution), string(first.CanonicalConstitution()))
 		}
 	}
 
@@ -112,6 +111,40 @@ func TestBundle_SurvivesPolicyChangeButNotKeyChange(t *testing.T) {
 	certify(r)
 	body := doRequest(s, http.MethodGet, paths[0], "").Body.Bytes()
 	check.NoError(t, certificate.VerifyBundle(body, r.Document()).Err())
+}
+
+func TestBundle_DoesNotGrowWithPolicyChanges(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration, fsmtest.Unlimited), "a")
+	path := fmt.Sprintf("/v1/proofs/%d/bundle", r.Call(r.Enroll("bot", "shop"), "lookup").Index)
+	first := r.Document()
+	s, _ := newServer(t, &fakeBackend{region: r}, api.Config{Open: true})
+
+	fetchAfter := func(changes int) (body []byte, documents int) {
+		for range changes {
+			r.Adopt(func(d *federation.Document) { d.Constitution.Limits.MemoriesPerOwner++ })
+		}
+		certify(r)
+		body = doRequest(s, http.MethodGet, path, "").Body.Bytes()
+		return body, len(check.Must(certificate.ParseBundle(body)).Documents)
+	}
+
+	body, documents := fetchAfter(25)
+	check.NoError(t, certificate.VerifyBundle(body, first).Err())
+	check.Equal(t, documents, 1)
+	if len(body) > 20<<10 {
+		t.Errorf("after 25 changes of policy, the bundle has %d bytes, want at most 20 KiB", len(body))
+	}
+
+	// A verifier can follow new keys for as long as the bundle reaches back to the document before them.
+	beforeKeys := r.Document()
+	r.AdoptNewKeys("b")
+	body, documents = fetchAfter(18)
+	check.NoError(t, certificate.VerifyBundle(body, beforeKeys).Err())
+	check.Equal(t, documents, 20)
+
+	body, documents = fetchAfter(1)
+	check.ErrorIs(t, certificate.VerifyBundle(body, beforeKeys).Err(), certificate.ErrInvalid)
+	check.Equal(t, documents, 1)
 }
 
 func TestSessionBundle_NeverProvesEarlierStep(t *testing.T) {

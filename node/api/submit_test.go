@@ -7,18 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestSubmit_StatusByCode checks the table in docs/reference/http.md.
@@ -40,36 +44,45 @@ func TestSubmit_StatusByCode(t *testing.T) {
 		if s, ok := want[code]; ok {
 			status = s
 		}
-		t.Run(code.String(), func(t *testing.T) {
-			f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
-				return []api.ProofResult{resultWithReceipt(code, knownDigest)}, nil
-			}}
-			s, _ := newServer(t, f, api.Config{})
-			w := doRequest(s, "POST", "/v1/proofs", "{}")
-			var r outcome.Receipt
-			if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != status || r.Code != code || r.Name != code.String() {
-				t.Errorf("receipt: %d %s (%v), want %d", w.Code, w.Body, err, status)
-			}
-			if got := w.Header().Get("Content-Type"); got != wire.MediaJSON {
-				t.Errorf("Content-Type %q", got)
-			}
-			if has := w.Header().Get("Retry-After") != ""; has != (code == pci.RejectRateLimited) {
-				t.Errorf("Retry-After %q", w.Header().Get("Retry-After"))
-			}
-			if code == pci.Success {
-				return
-			}
 
-			f.submit = func(context.Context, [][]byte) ([]api.ProofResult, error) {
-				return []api.ProofResult{{Err: fmt.Errorf("gate: %w", pci.Rejectf(code, "change this"))}}, nil
-			}
-			w = doRequest(s, "POST", "/v1/proofs", "{}")
-			p := expectRecordedProblem(t, w, status)
-			if p.Code == nil || *p.Code != code || p.Name != code.String() || p.Detail != "change this" {
-				t.Errorf("problem %+v", p)
-			}
-		})
+		// The state machine returns a receipt, and the checks before it an error.
+		refusal := fsm.Receipt{Code: code, Reason: "change this"}
+		results := []api.ProofResult{{Receipt: refusal.Public(0)}, {Err: fmt.Errorf("gate: %w", pci.Rejectf(code, "change this"))}}
+		if code == pci.Success {
+			results = []api.ProofResult{resultWithReceipt(code, knownDigest)}
+		}
+
+		for _, result := range results {
+			t.Run(code.String(), func(t *testing.T) { checkSubmitResponse(t, result, code, status) })
+		}
 	}
+}
+
+func checkSubmitResponse(t *testing.T, result api.ProofResult, code pci.Code, status int) {
+	s, _ := newServer(t, &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+		return []api.ProofResult{result}, nil
+	}}, api.Config{})
+	w := doRequest(s, "POST", "/v1/proofs", "{}")
+	if code == pci.RejectInternalError {
+		expectRecordedProblem(t, w, status)
+		return
+	}
+
+	receipt := expectReceipt(t, w, status)
+	check.Equal(t, receipt.Name, code.String())
+	check.Equal(t, w.Header().Get("Retry-After") != "", code == pci.RejectRateLimited)
+	if code != pci.Success {
+		check.Equal(t, regexp.MustCompile(`^[a-z-]+$`).MatchString(receipt.Reason), true)
+		check.Equal(t, strings.HasSuffix(receipt.Message, "change this"), true)
+	}
+}
+
+func expectReceipt(t *testing.T, w *httptest.ResponseRecorder, status int) (receipt outcome.Receipt) {
+	t.Helper()
+	check.Equal(t, w.Code, status)
+	check.Equal(t, w.Header().Get("Content-Type"), wire.MediaJSON)
+	check.NoError(t, json.Unmarshal(w.Body.Bytes(), &receipt))
+	return receipt
 }
 
 // TestSubmit_RetryAfterOfQuota: if the quota of the day is used up, the client need not ask every minute.
@@ -308,7 +321,7 @@ func TestSubmit_BatchHasResultPerLine(t *testing.T) {
 			if err := json.Unmarshal([]byte(got[i]), &o); err != nil {
 				t.Fatalf("line %d: %v", i, err)
 			}
-			if pci.CodeOf(o.Err()) != l.want || (o.Receipt != nil) != (l.want == pci.Success) {
+			if pci.CodeOf(o.Err()) != l.want || o.Receipt == nil {
 				t.Errorf("line %d: %s, want %v", i, got[i], l.want)
 			}
 		}
@@ -367,7 +380,9 @@ func TestSubmit_BodyLimits(t *testing.T) {
 			if w.Code != c.status {
 				t.Fatalf("%d %.200s, want %d", w.Code, w.Body, c.status)
 			}
-			if c.status != 200 {
+			if c.status == 400 && c.media == wire.MediaJSON {
+				expectReceipt(t, w, c.status)
+			} else if c.status != 200 {
 				expectRecordedProblem(t, w, c.status)
 			}
 
@@ -434,8 +449,8 @@ func TestSubmit_RejectsPlaintextCredentials(t *testing.T) {
 
 	s, _ := newServer(t, f, api.Config{})
 	leak := `{"payload":{"data":{"input":{"command":"git push https://gh` + `p_B7Ah68hBaCpSMNzMvj9dyygyaRuJuUSNfnYq@example.org"}}}}`
-	if p := expectRecordedProblem(t, doRequest(s, "POST", "/v1/proofs", leak), 400); !strings.Contains(p.Detail, "GitHub token") {
-		t.Errorf("one proof with a token: %q, want a refusal that names the kind of credential", p.Detail)
+	if r := expectReceipt(t, doRequest(s, "POST", "/v1/proofs", leak), 400); !strings.Contains(r.Message, "GitHub token") {
+		t.Errorf("one proof with a token: %q, want a refusal that names the kind of credential", r.Message)
 	}
 
 	w := doRequest(s, "POST", "/v1/proofs", "{}\n"+leak+"\n{}", "Content-Type", wire.MediaNDJSON)

@@ -27,3 +27,21 @@ func TestHeader_CannotPassForItsDocument(t *testing.T) {
 		t.Error("Parse accepts a header")
 	}
 }
+
+func FuzzParseHeader(f *testing.F) {
+	whole := fsmtest.New(2, 1, fsmtest.Market).Document.Canonical()
+	header, _ := federation.Header(whole)
+	f.Add(whole)
+	f.Add(header)
+
+	f.Fuzz(func(t *testing.T, text []byte) {
+		header, _ := federation.Header(text)
+		parsed, err := federation.ParseHeader(header)
+
+		// A verifier must accept every document that a node does, under the same digest.
+		if document, wholeErr := federation.Parse(text); wholeErr == nil {
+			check.NoError(t, err)
+			check.Equal(t, parsed.Digest(), document.Digest())
+		}
+	})
+}

@@ -52,6 +52,7 @@ func fullReceipt(with string) *outcome.Receipt {
 func unpackableFields(r *outcome.Receipt) map[string]func() {
 	return map[string]func(){
 		"code":        func() { r.Code = 0 },
+		"call":        func() { r.Call = "" },
 		"clock time":  func() { r.ClockTime = 0 },
 		"head":        func() { r.Head = r.Digest },
 		"retries":     func() { r.Retries = 0 },

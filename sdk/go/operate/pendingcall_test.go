@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const refund = `{"tool":"refund","args":{"amount":900}}`
@@ -124,5 +125,30 @@ func FuzzRead(f *testing.F) {
 func TestPendingCall_WithoutTextPointsToVoter(t *testing.T) {
 	if call := operate.NewPendingCall(requestWith("")); !strings.Contains(call.Warning, "use a voter") {
 		t.Errorf("got the warning %q, want advice to use a voter", call.Warning)
+	}
+}
+
+func TestPendingCall_ShowsSignedInputWithoutUsableText(t *testing.T) {
+	const inline = `{"directories":null,"input":{"amount":900},"resource":null,"tool":"refund"}`
+	erased := strings.Replace(inline, `{"amount":900}`, `{"entropy":1,"length":9,"sha256":"`+strings.Repeat("a", 64)+`"}`, 1)
+	amount := []operate.Argument{{Name: "amount", Text: "900"}}
+
+	for name, c := range map[string]struct {
+		text, bound string
+		input       []operate.Argument
+		warns       bool
+	}{
+		"no text":                {"", inline, amount, false},
+		"a text that is no call": {"Please refund this.", inline, amount, true},
+		"an erased input":        {"", erased, nil, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			request := requestWith(c.text)
+			request.Disclosed, request.Bound = true, c.bound
+
+			call := operate.NewPendingCall(request)
+			check.Equal(t, call.Input, c.input)
+			check.Equal(t, call.Warning != "", c.warns)
+		})
 	}
 }
