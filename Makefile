@@ -138,7 +138,7 @@ docs: ## Build the searchable manual into bin/manual/
 # One package runs at a time, because some of them write parts of the same page.
 docs-generate: ## Regenerate the reference pages: commands, configuration, rules, errors, metrics and HTTP API
 	$(GO) test -vet off -p 1 -run 'Document$$|^TestDocument|^TestOpenAPI$$' \
-		./pci ./fsm ./p2p ./gossip ./node/api ./sim/scale ./cmd/bizra ./cmd/bizra-sim/... ./test/repo -rewrite
+		./pci ./fsm ./protocol/certificate ./p2p ./gossip ./node/api ./sim/scale ./cmd/bizra ./cmd/bizra-sim/... ./test/repo -rewrite
 	$(GO) -C storage/lake test -vet off -run '^TestCLIDocument$$' ./cmd/bizra-lake -rewrite
 
 .PHONY: image
