@@ -386,7 +386,8 @@ func TestErase_ShowsWhoseConversationItIs(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			v := startAgingVoter(t, days, filepath.Join(t.TempDir(), "archive"))
 			for i, customer := range []string{"cus_7", "cus_8", "cus_70"} {
-				text := fmt.Sprintf(`{"name":"ticket-%d","context":{"user":%q}}`, i/2, customer)
+				text := fmt.Sprintf(`{"name":"ticket-%d","context":{"subject":%q,"user":%q}}`,
+					i/2, strings.Repeat("My parcel is late. ", 50), customer)
 				meta := map[string]any{"conversation": attachment.Attachment{Text: text}}
 				v.call(fmt.Sprint("s", i), fmt.Sprint("order-", i), "tool", "ship", "meta", meta)
 			}
@@ -396,7 +397,7 @@ func TestErase_ShowsWhoseConversationItIs(t *testing.T) {
 
 			var notes strings.Builder
 			run(t.Context(), []string{"ledger", "erase", "--session", "ticket-0"}, strings.NewReader(""), io.Discard, &notes)
-			for _, want := range []string{"2 calls", "order-0", `{"user":"cus_7"}`, `{"user":"cus_8"}`} {
+			for _, want := range []string{"2 calls", "order-0", "order-1", "user=cus_7", "user=cus_8"} {
 				if !strings.Contains(notes.String(), want) {
 					t.Errorf("the confirmation lacks %s:\n%s", want, &notes)
 				}

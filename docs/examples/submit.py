@@ -160,10 +160,10 @@ def show(receipt):
 def await_approval(key_file, agent_id, held):
     print(f"held: an approver can run `bizra approve {held['call'][:12]}-{held['ruling']['request']}`", flush=True)
     path = f"/v1/agents/{urllib.parse.quote(agent_id, safe='')}/requests/{held['call']}"
-    while (state := call("GET", path, token=key_token(key_file))["state"]) == "waiting":
+    while (request := call("GET", path, token=key_token(key_file)))["state"] == "waiting":
         time.sleep(1)
-    if state != "approved":
-        sys.exit(f"the request is {state}")
+    if request["state"] != "approved":
+        sys.exit(f"the request is {request['state']}. {request.get('reason', '')}")
 
 def refund(key_file, agent_id, session):
     """Returns the receipt of an allowed refund, and its bundle."""
@@ -177,9 +177,7 @@ def refund(key_file, agent_id, session):
         data = {"session": session["session"], "tool": "refund", "input": signed_input, "meta": {"key": signed_key}, **more}
         return submit(key_file, agent_id, "session.transition", data, head, [input_text, key_text, *texts])
 
-    receipt = attempt({})
-    if receipt.get("verdict") == "held":
-        receipt = attempt({"request": signed_request}, request_text)
+    receipt = attempt({"request": signed_request}, request_text)
     if "call" in receipt:
         await_approval(key_file, agent_id, receipt)
         receipt = attempt({"approval": receipt["call"]})

@@ -69,6 +69,9 @@ func (c *Call) denyIfSenderChoseTeam(known *Context, out *outcome.Details) bool 
 	}
 
 	out.Ruling = &outcome.RuleDecision{Rule: replaced.Name, Verdict: effect.Deny, Conflict: chosen.Name}
+	for _, name := range c.ApprovalRuleNames() {
+		out.Ruling.AddRule(name)
+	}
 	return true
 }
 

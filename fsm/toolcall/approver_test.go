@@ -31,11 +31,10 @@ func labeled(e effect.Effect, label effect.Labels) effect.Effect {
 	return e
 }
 
-// describeRuling returns a call's verdict, and the rules that hold it or are in conflict.
+// describeRuling returns a call's verdict, and the rules that apply to it.
 func describeRuling(receipt fsm.Receipt) []string {
 	ruling := receipt.Ruling
-	described := slices.Concat([]string{string(receipt.Verdict), ruling.Rule, ruling.Conflict}, ruling.OtherRules)
-	return slices.DeleteFunc(described, func(name string) bool { return name == "" })
+	return append([]string{string(receipt.Verdict), ruling.Rule}, ruling.OtherRules...)
 }
 
 func TestApprover_IsNotChosenBySignedEffect(t *testing.T) {

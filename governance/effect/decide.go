@@ -100,7 +100,8 @@ func (d *Decision) denyIfTeamsConflict(rules []Rule) {
 // ExplainConflict returns the message for a call that is denied because no approver could satisfy two rules.
 func ExplainConflict(rule, other string) string {
 	return fmt.Sprintf("The rules %s and %s require different approvers, but a call can have only one. "+
-		"Ask an operator to change one of the rules.", rule, other)
+		"A team replaces the approvers of a rule without one only if the region can confirm that the team's rule "+
+		"applies. Ask an operator to give both rules the same `by`, or to change one of them.", rule, other)
 }
 
 // FindApproverRule returns the first enforced rule that selects the call and specifies its approver, or nil. It ignores

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -105,7 +106,9 @@ func (s *Server) inPublicForm(result ProofResult) ProofResult {
 	if reject, isDenied := errors.AsType[*pci.Reject](result.Err); isDenied && reject.Code != pci.RejectInternalError {
 		_, region, _ := strings.Cut(s.cfg.OriginLine, "/")
 		refusal := fsm.Receipt{Code: reject.Code, Reason: reject.Detail, Region: region}
-		return ProofResult{Receipt: refusal.Public(0)}
+		receipt := refusal.Public(0)
+		receipt.Message = cmp.Or(reject.Detail, receipt.Message)
+		return ProofResult{Receipt: receipt}
 	}
 	return result
 }

@@ -34,7 +34,7 @@ import (
 )
 
 const (
-	formVersion   = 31                    // version of the tables; an index with another one is rebuilt
+	formVersion   = 32                    // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second

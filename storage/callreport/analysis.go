@@ -9,11 +9,12 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// The list repeats the leader's analysis of every call that it shows, with the input that it shows. The replay is not
-// enough: it may have begun at a snapshot, or in an earlier audit, and the source may have withheld the input from it.
+// The list repeats the leader's analysis of every call that it may show, with the input that it shows. The replay is
+// not enough: it may have begun at a snapshot or in an earlier audit, and the source may have withheld the input.
 
-// rulesPruned is the result for an input that was analyzed under rules that the source no longer has.
-const rulesPruned = "NOT CONFIRMED: the source has pruned the region's own rules of that time; audit its archive"
+// rulesPruned is the result for an analysis that matches under the federation's rules, if the source no longer has the
+// region's own rules of that time.
+const rulesPruned = "the region's own rules are pruned"
 
 // analysisChecker repeats the analyses of calls, in the order of the ledger.
 type analysisChecker struct {
@@ -59,7 +60,7 @@ func (c *analysisChecker) findDoubt(
 		return "NOT CONFIRMED: " + err.Error()
 	case result == leaderanalysis.Private, result == leaderanalysis.Unavailable:
 		return ""
-	case !hasPolicy:
+	case !hasPolicy && !leaderanalysis.IsDifferent(result):
 		return rulesPruned
 	case result == leaderanalysis.Confirmed:
 		return ""

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callreport"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // setRules gives the region a rule of its own, which holds the calls for one order.
@@ -73,4 +74,36 @@ func TestReport_RepeatsAnalysisOfEachListedCall(t *testing.T) {
 			wantStatement(t, coverage, fmt.Sprintf("entry %d: analysis NOT CONFIRMED", forged))
 		})
 	}
+}
+
+func TestReport_RepeatsAnalysisOfExcludedCallThatWasNotReplayed(t *testing.T) {
+	s := newReportRig(t)
+	s.forge = func(analysis *outcome.Analysis) { analysis.Effects = nil }
+	s.recordCall("forged", "DROP TABLE orders", nil)
+
+	cfg := s.config(wire.CallQuery{Effect: "delete"})
+	cfg.ReplayedFrom = s.region.Machine.Size()
+	calls, coverage := s.list(cfg)
+	check.Equal(t, len(calls), 0)
+	check.Equal(t, coverage.UnconfirmedCount, 1)
+}
+
+func TestReport_SaysWhichRulesItLacksAfterPruning(t *testing.T) {
+	region := testregion.NewShortHistory(t, "a")
+	s := &reportRig{t: t, region: region, agent: region.Enroll("bot", "shop")}
+	s.setRules("A-1")
+	for _, sessions := range []int{256, 1, 1, 1, 1} {
+		region.CertifyNextDay(sessions)
+	}
+	check.NoError(t, region.Machine.Prune(t.Context(), region.Machine.Size()))
+
+	s.agent.NowMillis = region.Now
+	s.recordCall("honest", "B-1", nil)
+	_, coverage := s.list(s.config(wire.CallQuery{Tool: "ship"}))
+	check.Equal(t, coverage.PartlyChecked, 0)
+
+	s.setRules("A-2")
+	_, coverage = s.list(s.config(wire.CallQuery{Tool: "ship"}))
+	check.Equal(t, coverage.UnconfirmedCount, 0)
+	wantStatement(t, coverage, "NOT FULLY CHECKED: the analysis of 1 call")
 }

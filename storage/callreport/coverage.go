@@ -43,9 +43,11 @@ type Coverage struct {
 	// WithClaims counts the calls in the list with a condition that only their sender has cleared.
 	WithClaims int64 `json:"with_claims,omitempty"`
 
-	// Unconfirmed has the first calls in the list whose input is available, but does not confirm the leader's analysis.
+	// Unconfirmed has the first calls whose input is available, but does not confirm the leader's analysis.
 	Unconfirmed      []Doubt `json:"unconfirmed,omitempty"`
 	UnconfirmedCount int64   `json:"unconfirmed_count,omitempty"`
+	// PartlyChecked counts the calls whose analysis could not be repeated under the region's own rules of their time.
+	PartlyChecked int64 `json:"partly_checked,omitempty"`
 
 	Recoveries []Recovery `json:"recoveries,omitempty"`
 
@@ -164,7 +166,11 @@ func (c *Coverage) Statement() []string {
 		say("entry %d: analysis %s", doubt.Entry, doubt.Result)
 	}
 	if more := c.UnconfirmedCount - int64(len(c.Unconfirmed)); more > 0 {
-		say("analysis NOT CONFIRMED for %s", format.Count(more, "more listed call", "more listed calls"))
+		say("analysis NOT CONFIRMED for %s", format.Count(more, "more call", "more calls"))
+	}
+	if c.PartlyChecked > 0 {
+		say("NOT FULLY CHECKED: the analysis of %s matches the federation's rules, but the source has pruned the "+
+			"region's own rules of that time", format.Count(c.PartlyChecked, "call", "calls"))
 	}
 
 	if c.Uncertified > 0 && c.WithoutArguments.Unavailable+c.Unsearched.Unavailable > 0 {
@@ -212,13 +218,15 @@ func (c *Coverage) addListed(call *wire.Call) {
 
 // addDoubt does nothing if result is "".
 func (c *Coverage) addDoubt(index int64, result string) {
-	if result == "" {
-		return
-	}
-
-	c.UnconfirmedCount++
-	if len(c.Unconfirmed) < ListedMax {
-		c.Unconfirmed = append(c.Unconfirmed, Doubt{Entry: index, Result: result})
+	switch result {
+	case "":
+	case rulesPruned:
+		c.PartlyChecked++
+	default:
+		c.UnconfirmedCount++
+		if len(c.Unconfirmed) < ListedMax {
+			c.Unconfirmed = append(c.Unconfirmed, Doubt{Entry: index, Result: result})
+		}
 	}
 }
 

@@ -35,6 +35,8 @@ type Config struct {
 	// Source and Token supply the attachments; see [audit.NewAttachments].
 	Source audit.Source
 	Token  string
+	// ReplayedFrom is the first entry that this audit has replayed, and whose analysis it has therefore repeated.
+	ReplayedFrom int64
 	// Dir is an empty directory for a temporary file. That has some attachments, so the caller must delete it.
 	Dir string
 
@@ -182,7 +184,10 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		if err := l.notes.complete(ctx, row, coverage.To.Time()); err != nil {
 			return err
 		}
-		if !l.mayMatch(row, l.hasClaimedEffects(recorded, reader)) {
+
+		// A false analysis can also keep a call out of the list, so check all that the replay has not.
+		mayMatch := l.mayMatch(row, l.hasClaimedEffects(recorded, reader))
+		if !mayMatch && recorded.Index >= l.ReplayedFrom {
 			coverage.Excluded++
 			return nil
 		}
@@ -190,6 +195,13 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		attached, err := attachments.Of(ctx, recorded)
 		if err != nil {
 			return err
+		}
+		if audit.IsAnalyzed(recorded) {
+			coverage.addDoubt(recorded.Index, analyses.findDoubt(recorded, reader.Document(), attached))
+		}
+		if !mayMatch {
+			coverage.Excluded++
+			return nil
 		}
 
 		read := l.notes.attachmentReader(ctx, row, attached)
@@ -201,9 +213,6 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		}
 
 		coverage.addListed(&row.Call)
-		if audit.IsAnalyzed(recorded) {
-			coverage.addDoubt(recorded.Index, analyses.findDoubt(recorded, reader.Document(), attached))
-		}
 		return visit(&row.Call)
 	})
 }

@@ -272,7 +272,7 @@ func TestReport_KeepsUnparsableInput(t *testing.T) {
 	receipt := s.region.Accept(s.agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", s.region.Document().Digest())))
 	s.attachments = []wire.EntryAttachment{{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text}}
 
-	_, coverage := s.list(s.config(wire.CallQuery{Text: "mallory"}))
+	_, coverage := s.list(s.config(wire.CallQuery{Text: "alice"}))
 	wantStatement(t, coverage, "MAY BE INCOMPLETE", "1 whose input is not strictly valid JSON")
 }
 

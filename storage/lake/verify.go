@@ -65,7 +65,12 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	found := checker.table.CheckLocation(ctx, cfg.Moved)
 
 	var documents *chain
-	if checker.has, documents, err = readProperties(name, checker.table.Properties(), cfg.Document); err != nil {
+	checker.has, documents, err = readProperties(name, checker.table.Properties(), cfg.Document)
+	if err != nil && checker.otherFormat != nil { // the documents of a later release may be valid, but unreadable here
+		return r, fmt.Errorf("nothing was checked, because %s, and its certificate cannot be verified: "+
+			"use the release that wrote it (%s)", checker.otherFormat.Error(), err.Error())
+	}
+	if err != nil {
 		return r, err
 	}
 	if checker.has.Size == 0 {
@@ -269,8 +274,7 @@ func checkSignature(e *entry.Entry, _ row) string {
 // place stores the hash of a row's entry.
 func (v *verifier) place(f finding) error {
 	if f.index < 0 || f.index >= v.has.Size {
-		f.fault = fmt.Sprintf("was added: the certificate covers rows 0 to %d", v.has.Size-1)
-		v.note(f)
+		v.note(finding{index: f.index, fault: fmt.Sprintf("was added: the certificate covers rows 0 to %d", v.has.Size-1)})
 		return nil
 	}
 
@@ -278,7 +282,7 @@ func (v *verifier) place(f finding) error {
 	offset := f.index * tlog.HashSize
 	_, err := v.leaves.ReadAt(stored[:], offset)
 	if stored != (tlog.Hash{}) {
-		f.fault = "is duplicated"
+		f = finding{index: f.index, fault: "is duplicated"}
 	} else if err == nil {
 		_, err = v.leaves.WriteAt(f.leaf[:], offset)
 	}

@@ -103,6 +103,30 @@ func TestVerify_ChecksOnlyEntriesOfOtherFormat(t *testing.T) {
 	}
 }
 
+func TestVerify_DoesNotBlameTableForLaterDocument(t *testing.T) {
+	s := newSource(t, oneRegion()).calls()
+	f := newForgery(t, s, s.Document())
+	f.properties[propertyFormat] = "2"
+	f.properties[propertyDocuments] = strings.Replace(f.properties[propertyDocuments], `"constitution":{`, `"constitution":{"added":1,`, 1)
+
+	_, err := Verify(t.Context(), f.changed(t, slices.Clone), s.name())
+	check.Equal(t, strings.Contains(fmt.Sprint(err), "nothing was checked"), true)
+	check.Equal(t, errors.Is(err, ErrInvalid) || errors.Is(err, ErrOtherFormat), false)
+}
+
+func TestVerify_RejectsUnreadableRowOutsideRoot(t *testing.T) {
+	s := newSource(t, oneRegion()).calls()
+	f := newForgery(t, s, s.Document())
+
+	for _, index := range []int64{-1, 1, int64(len(f.rows))} {
+		junk := maps.Clone(f.rows[1])
+		junk["idx"], junk["entry"] = index, "{}"
+
+		_, err := Verify(t.Context(), f.changed(t, func(rows []row) []row { return slices.Insert(rows, 0, junk) }), s.name())
+		wantError(t, err, ErrInvalid, fmt.Sprint("row ", index))
+	}
+}
+
 // TestRowOf_MatchesFormat fails if a change would make this release call the tables of the last one invalid.
 func TestRowOf_MatchesFormat(t *testing.T) {
 	golden := map[string]string{"1": "e4f0ff869c93b143"}

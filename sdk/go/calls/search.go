@@ -3,6 +3,7 @@ package calls
 import (
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 
@@ -12,6 +13,7 @@ import (
 
 // Operators erase what a search lists, so a search for one customer must never list another. A term therefore matches
 // only a whole value or a whole word of one, and a word ends only at a space: cus_7 is no word of cus_7-b.
+// The value in name=value is a word too.
 
 // Term is a term of [wire.CallQuery.Text].
 type Term struct {
@@ -48,7 +50,8 @@ func HasTerms(call *wire.Call, terms []Term) bool {
 		value = strings.ToLower(value)
 		candidates = append(candidates, value)
 		for word := range strings.FieldsSeq(value) {
-			candidates = append(candidates, word, trimPunctuation(word))
+			_, assigned, _ := strings.Cut(word, "=")
+			candidates = append(candidates, word, trimPunctuation(word), trimPunctuation(assigned))
 		}
 	}
 
@@ -93,10 +96,32 @@ func searchedValues(call *wire.Call) []string {
 		if value, err := parseArguments(encoded); err == nil {
 			values = appendScalars(values, value)
 		} else { // a long context is truncated
-			values = append(values, strings.Split(encoded, `"`)...)
+			values = append(values, encoded)
 		}
 	}
-	return values
+
+	// The local log has a call's arguments only in its one-line form, and a string may contain JSON.
+	var quoted []string
+	for _, value := range values {
+		quoted = appendQuoted(quoted, value)
+	}
+	return append(values, quoted...)
+}
+
+var quotedString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// appendQuoted appends the strings between double quotes in a text.
+func appendQuoted(texts []string, text string) []string {
+	if !strings.Contains(text, `"`) {
+		return texts
+	}
+
+	for _, literal := range quotedString.FindAllString(text, -1) {
+		if unquoted, err := strconv.Unquote(literal); err == nil {
+			texts = append(texts, unquoted)
+		}
+	}
+	return texts
 }
 
 // appendScalars appends the names, strings and numbers in a JSON value.

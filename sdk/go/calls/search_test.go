@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -32,6 +33,8 @@ func TestHasTerms_MatchesOnlyWholeValuesAndWords(t *testing.T) {
 		{"john.smith@example.com", `{"to":"smith.john@example.com"}`, false},
 		{"john.smith@example.com", `{"to":"mary.john.smith@example.com"}`, false},
 		{"john.smith@example.com", `{"to":"john.smith@example.com.au"}`, false},
+		{"cus_7", `{"sql":"select * from t where user='cus_7';"}`, true},
+		{"cus_7", `{"body":"{\"user\":\"cus_7\"}"}`, true},
 		{"@", `{"to":"john@example.com"}`, false},
 
 		{`"Ann Lee"`, `{"name":"Ann Lee"}`, true},
@@ -52,10 +55,24 @@ func TestHasTerms_MatchesOnlyWholeValuesAndWords(t *testing.T) {
 	}
 }
 
+func TestHasTerms_FindsArgumentsInLocalLine(t *testing.T) {
+	const arguments = `{"name":"Ann Lee","order":"A-1042","qty":7,"to":["zoë@example.com","x@y.z"],"user":"cus_70"}`
+	call := &wire.Call{Command: action.FormatCall("mail", arguments, 0)}
+
+	for text, want := range map[string]bool{
+		"A-1042": true, `"Ann Lee"`: true, "7": true, "zoë@example.com": true, "cus_70": true,
+		"cus_7": false, "1042": false, "example.com": false,
+	} {
+		if got := calls.HasTerms(call, calls.ParseTerms(text)); got != want {
+			t.Errorf("a search for %s in %s: found %v, want %v", text, call.Command, got, want)
+		}
+	}
+}
+
 func TestTermTokens_ExcludeNoMatch(t *testing.T) {
 	matches := 0
 	rapid.Check(t, func(t *rapid.T) {
-		command := rapid.StringMatching(`[ab1_.*"( ]{1,12}`).Draw(t, "command")
+		command := rapid.StringMatching(`[ab1_.*"(= ]{1,12}`).Draw(t, "command")
 		start := rapid.IntRange(0, len(command)-1).Draw(t, "start")
 		part := command[start:rapid.IntRange(start+1, len(command)).Draw(t, "end")]
 		form := rapid.SampledFrom([]string{"X", "*X", "X*", "*X*", `"X"`, `"*X*"`}).Draw(t, "form")

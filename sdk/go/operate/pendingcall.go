@@ -119,6 +119,9 @@ func (c *PendingCall) parseDetails() error {
 	c.Dir = details.Dir
 	c.Input = ListArguments(input)
 	c.Context = ListArguments(facts)
+	if c.Text == "" {
+		c.Context = []Argument{{Name: "context", Text: "not available, because this node has no text for the request"}}
+	}
 	if details.Resource != "" {
 		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
 	}

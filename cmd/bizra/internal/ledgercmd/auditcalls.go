@@ -70,6 +70,10 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	if result.Coverage.UnconfirmedCount > 0 {
 		return trust.ErrNotConfirmed
 	}
+	if result.Coverage.PartlyChecked > 0 {
+		return errors.New("some analyses were not fully checked, because the source has pruned the region's own " +
+			"rules of their time: audit the archive, or a backup that has those entries")
+	}
 
 	if result.Coverage.WithoutArguments.Unavailable+result.Coverage.Unsearched.Unavailable > 0 {
 		return errors.New("the source did not supply the arguments for some calls, and no certified entry erased " +

@@ -61,7 +61,7 @@ erased, but the exit code is 1. If the archive is not mounted, nothing is erased
 
 An erasure requires as many operator signatures as a change to the federation document (operators_needed).
 
-The command first counts the attachments, shows the context and the first call of each conversation,
+The command first counts the attachments, shows the contexts and some calls of each conversation,
 and prompts for confirmation. If the voter never stored the attachments, the request is still recorded,
 because a backup may contain them, but the exit code is 1. For a session or agent that the voter does not
 know, that requires --record-unknown, because the request would publish what may be a person's name.`,

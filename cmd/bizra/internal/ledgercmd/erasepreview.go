@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -16,58 +17,66 @@ import (
 // Limits on what the confirmation of an erasure shows.
 const (
 	shownConversationsMax = 10
-	shownContextsMax      = 5 // of each conversation
-	shownLineBytesMax     = 300
+	shownLinesMax         = 5  // of a conversation's contexts, and of its calls
+	shownValueBytesMax    = 80 // so that a long value does not push the others out of its line
+	shownLineBytesMax     = 4 << 10
 )
 
 // conversations has enough about each conversation or session, by name, for an operator to tell whose it is.
 type conversations map[string]*conversation
 
 type conversation struct {
-	calls    int
-	first    wire.Call
-	contexts map[string]bool
+	agentID         string
+	count           int
+	contexts, calls sample
+}
+
+// sample holds the first distinct lines of many.
+type sample struct {
+	lines   []string
+	hasMore bool
+}
+
+func (s *sample) add(line string) {
+	line = "    " + terminal.Escape(format.Truncate(line, shownLineBytesMax))
+	switch {
+	case slices.Contains(s.lines, line):
+	case len(s.lines) < shownLinesMax:
+		s.lines = append(s.lines, line)
+	default:
+		s.hasMore = true
+	}
 }
 
 func (all conversations) add(call *wire.Call) {
 	name := cmp.Or(call.Conversation, call.Session)
 	if all[name] == nil {
-		all[name] = &conversation{first: *call, contexts: map[string]bool{}}
+		all[name] = &conversation{agentID: call.AgentID}
 	}
 
 	one := all[name]
-	one.calls++
-	if *call.Entry < *one.first.Entry {
-		one.first = *call
-	}
+	one.count++
+	one.calls.add(describe.Command(call, shownValueBytesMax))
 	if call.Context != "" {
-		one.contexts[call.Context] = true
+		one.contexts.add(action.FormatCall("context", call.Context, shownValueBytesMax))
 	}
 }
 
 // String returns a paragraph for each conversation. Each begins with a line break.
 func (all conversations) String() string {
-	var text strings.Builder
-	printLine := func(indent, line string) {
-		text.WriteString("\n" + indent + terminal.Escape(format.Truncate(line, shownLineBytesMax)))
-	}
-
+	lines := []string{""}
 	for i, name := range slices.Sorted(maps.Keys(all)) {
 		if i == shownConversationsMax {
-			printLine("  ", fmt.Sprintf("and %d more", len(all)-i))
+			lines = append(lines, fmt.Sprintf("  and %d more", len(all)-i))
 			break
 		}
 
-		one, first := all[name], &all[name].first
-		printLine("  ", fmt.Sprintf("%q: %s by %s", name, format.Count(one.calls, "call", "calls"), first.AgentID))
-		printLine("    ", "first call  "+describe.Command(first, 0))
-		for j, context := range slices.Sorted(maps.Keys(one.contexts)) {
-			if j == shownContextsMax {
-				printLine("    ", fmt.Sprintf("and %d more contexts", len(one.contexts)-j))
-				break
-			}
-			printLine("    ", "context     "+context)
+		one := all[name]
+		lines = append(lines, fmt.Sprintf("  %q: %s by %q", name, format.Count(one.count, "call", "calls"), one.agentID))
+		lines = slices.Concat(lines, one.contexts.lines, one.calls.lines)
+		if one.contexts.hasMore || one.calls.hasMore {
+			lines = append(lines, "    and more: see `bizra log --session NAME`")
 		}
 	}
-	return text.String()
+	return strings.Join(lines, "\n")
 }
