@@ -24,8 +24,9 @@ function hasInstalledHook({ env = process.env }: Options): boolean {
 /** Returns the arguments that a tool gets. An in-process server adds its schema's defaults only after the hook has seen the call. */
 async function validated({ mcpServers = {} }: Options, tool: string, input: unknown): Promise<unknown> {
   for (const [name, server] of Object.entries(mcpServers)) {
-    const prefix = `mcp__${name}__`;
-    const schema = tool.startsWith(prefix) && Object(server).instance?._registeredTools?.[tool.slice(prefix.length)]?.inputSchema;
+    const tools: Record<string, any> = Object(server).instance?._registeredTools ?? {};
+    const own = Object.keys(tools).find((own) => `mcp__${name}__${own}`.replace(/[^\w-]/g, "_") === tool); // as the CLI names it
+    const schema = own && tools[own].inputSchema;
     if (schema) return (await schema["~standard"].validate(structuredClone(input))).value ?? input; // the server reports invalid arguments
   }
   return input;

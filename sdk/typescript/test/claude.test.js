@@ -52,10 +52,11 @@ test("a retry that spells out a default has the same key, and its bundle has the
     calls.push({ key: call.key, isProven: attachments.includes(JSON.stringify(given)) });
     return { content: [] };
   });
-  const options = { mcpServers: { shop: createSdkMcpServer({ name: "shop", tools: [pay] }) }, allowedTools: ["mcp__shop__refund"] };
+  const name = "mcp__my_shop__refund"; // the CLI replaces the dot
+  const options = { mcpServers: { "my.shop": createSdkMcpServer({ name: "my.shop", tools: [pay] }) }, allowedTools: [name] };
   const canUseTool = async (_, input, { decisionReason }) => (await sign(approvalIn(decisionReason)), { behavior: "allow", updatedInput: input });
   const spellings = [{ amount: 20 }, { amount: 20, currency: "EUR", stray: 1 }];
-  await converse(spellings.map((input) => ["mcp__shop__refund", input]), govern({ ...options, canUseTool }, { mcp__shop__refund: payment }));
+  await converse(spellings.map((input) => [name, input]), govern({ ...options, canUseTool }, { [name]: payment }));
   assert.deepEqual(calls, Array(2).fill({ key: calls[0].key ?? "a key", isProven: true }));
 });
 

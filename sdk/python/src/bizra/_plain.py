@@ -84,27 +84,28 @@ def as_validated(written: Any, validate: Callable[[], Any]) -> Any:
 
 
 def given_fields(model: Any, written: Any) -> dict[str, Any]:
-    """Returns the fields of a Pydantic model by name. It omits defaults that a function made, which differ in each attempt."""
+    """Returns the fields of a Pydantic model by name, with `as_given` applied to each."""
     fields = {}
-    for name, value in {**vars(model), **(model.__pydantic_extra__ or {})}.items():
-        field = type(model).model_fields.get(name)
-        if name in model.__pydantic_fields_set__ or not _has_computed_default(field):
-            alias = getattr(field, "validation_alias", None)
+    for name, field in type(model).model_fields.items():
+        value = vars(model).get(name)
+        if name in model.__pydantic_fields_set__ or not _is_generated(field, value):
+            alias = field.validation_alias
             fields[name] = as_given(value, _member(written, alias if isinstance(alias, str) else name))
-    return fields
+
+    extras = model.__pydantic_extra__ or {}
+    if model.__pydantic_private__ and isinstance(written, dict):  # a validator may have stored any name there
+        extras = {name: written[name] for name in written.keys() - _field_names(model)} | extras
+    return _with_extras(model, fields, as_given(extras, written))
 
 
 def as_given(value: Any, written: Any) -> Any:
-    """Applies `given_fields` to each model in a validated value. `written` is what the model wrote for it, or None."""
+    """Returns a validated value without generated defaults or masks. `written` is what the model wrote for it, or None."""
     if getattr(value, "__pydantic_root_model__", False):
         return as_given(value.root, written)
     if hasattr(type(value), "model_fields"):
         return _with_aliases(value, given_fields(value, written))
-    if dataclasses.is_dataclass(value) and isinstance(written, dict):
-        fields = {field.name: field for field in dataclasses.fields(value)}
-        if written.keys() <= fields.keys():  # otherwise an alias may have set any field
-            names = [name for name, field in fields.items() if name in written or not _has_computed_default(field)]
-            value = {name: getattr(value, name) for name in names}
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        value = _dataclass_fields(value, written)
     if isinstance(value, dict):
         return {name: as_given(member, _member(written, name)) for name, member in value.items()}
     if isinstance(value, list | tuple):
@@ -115,9 +116,26 @@ def as_given(value: Any, written: Any) -> Any:
     return written if isinstance(value, Iterator) and written is not None else value
 
 
-def _has_computed_default(field: object) -> bool:
+def _dataclass_fields(instance: Any, written: Any) -> dict[str, Any]:
+    values = {field.name: getattr(instance, field.name, None) for field in dataclasses.fields(instance)}
+
+    # A dataclass doesn't know which fields were set, and an unknown name may be the alias of any.
+    if isinstance(written, dict) and written.keys() <= values.keys():
+        for field in dataclasses.fields(instance):
+            if field.name not in written and _is_generated(field, values[field.name]):
+                del values[field.name]
+    return values
+
+
+def _is_generated(field: object, default: object) -> bool:
+    """Reports whether a field's default may differ in each attempt, as a new UUID or the time does."""
     factory = getattr(field, "default_factory", None)
-    return callable(factory) and not isinstance(factory, type)  # such as `list`
+    if not callable(factory) or isinstance(factory, type):  # such as `list`
+        return False
+
+    # A constant list needs a factory only because it is mutable.
+    may_be_constant = isinstance(default, list | dict | set) and not getattr(field, "default_factory_takes_validated_data", False)
+    return not (may_be_constant and factory() == default)
 
 
 def _member(written: Any, name: object) -> Any:
@@ -144,7 +162,22 @@ def fields_of_model(model: Any) -> object:
     """Returns the fields of a Pydantic model under the names that its schema has."""
     if getattr(model, "__pydantic_root_model__", False):
         return model.root
-    return _with_aliases(model, {**vars(model), **(model.model_extra or {})})
+    return _with_aliases(model, _with_extras(model, dict(vars(model)), model.model_extra or {}))
+
+
+def _with_extras(model: Any, fields: dict[str, Any], extras: dict[str, Any]) -> dict[str, Any]:
+    """Adds the values that belong to no field. If a field has an alias, such a value may have its name, and must not hide it."""
+    taken = _field_names(model)
+    for name, value in extras.items():
+        while name in taken or name in fields:
+            name += " (extra)"
+        fields[name] = value
+    return fields
+
+
+def _field_names(model: Any) -> set[str]:
+    fields = type(model).model_fields
+    return {*fields, *(field.validation_alias for field in fields.values() if isinstance(field.validation_alias, str))}
 
 
 def _with_aliases(model: Any, fields: dict[str, Any]) -> dict[str, Any]:

@@ -50,7 +50,7 @@ class Govern(AbstractCapability[Any]):
         if ctx.tool_call_approved or not tool or not (always_asks or tool.args_validator_func):
             return args
 
-        checked = _call(ctx, call.tool_name, tool, args, self.declarations)
+        checked = _call(ctx, call.tool_call_id, call.tool_name, tool, args, self.declarations)
         await checked.acheck()
         if always_asks and (pause := checked.pause(resumed=False)):
             raise exceptions.ApprovalRequired(pause)
@@ -62,7 +62,7 @@ class _Toolset(WrapperToolset[Any]):
     declarations: Declarations | None = None
 
     async def call_tool(self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
-        call = _call(ctx, name, tool, tool_args, self.declarations)
+        call = _call(ctx, ctx.tool_call_id, name, tool, tool_args, self.declarations)
         original = _as_written(ctx, ctx.tool_call_id, self.declarations)
         if original and original.has_arguments_of(call):
             call.written = original.written
@@ -86,14 +86,18 @@ def _tool(ctx: RunContext[Any], name: str) -> ToolsetTool[Any] | None:
     return (ctx.tool_manager.tools or {}).get(name) if ctx.tool_manager else None
 
 
-def _call(ctx: RunContext[Any], name: str, tool: Any, arguments: Any, declarations: Declarations | None) -> Call:
+def _call(ctx: RunContext[Any], call_id: str | None, name: str, tool: Any, arguments: Any, declarations: Declarations | None) -> Call:
     while hasattr(tool, "source_tool"):
         tool = tool.source_tool
     schema = getattr(getattr(tool, "call_func", None), "__self__", None)
 
+    part = _find_part(ctx, call_id)
+    written = part and part.args_as_dict()
+
     # The schema of a function whose only parameter is a model has that model's fields.
-    arguments = as_given(arguments, None)
-    if only := getattr(schema, "single_arg_name", None):
+    only = getattr(schema, "single_arg_name", None)
+    arguments = as_given(arguments, {only: written} if only else written)
+    if only:
         fields = arguments[only] if isinstance(arguments[only], dict) else content(arguments[only])
         arguments = fields if isinstance(fields, dict) else arguments
 
@@ -104,15 +108,19 @@ def _call(ctx: RunContext[Any], name: str, tool: Any, arguments: Any, declaratio
     return call
 
 
+def _find_part(ctx: RunContext[Any], call_id: str | None) -> ToolCallPart | None:
+    parts = (part for message in reversed(ctx.messages) for part in message.parts if isinstance(part, ToolCallPart))
+    return next((part for part in parts if part.tool_call_id == call_id), None)
+
+
 def _as_written(ctx: RunContext[Any], call_id: str | None, declarations: Declarations | None) -> Call | None:
     """Returns the latest call with an id as the model wrote it, unless it is not valid."""
-    parts = (part for message in reversed(ctx.messages) for part in message.parts if isinstance(part, ToolCallPart))
-    written = next((part for part in parts if part.tool_call_id == call_id), None)
+    written = _find_part(ctx, call_id)
     tool = written and _tool(ctx, written.tool_name)
     if written and tool:
         with contextlib.suppress(ValueError, exceptions.ModelRetry):
             arguments = tool.args_validator.validate_json(written.args_as_json_str(), context=ctx.validation_context)
-            call = _call(ctx, written.tool_name, tool, arguments, declarations)
+            call = _call(ctx, call_id, written.tool_name, tool, arguments, declarations)
             call.written = written.args_as_dict()
             return call
     return None
