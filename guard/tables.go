@@ -11,6 +11,7 @@ import (
 // tables has the files whose rows and patterns decide what the guard finds.
 //
 //go:embed tools.go agents/agents.go internal/*/words.txt internal/programs/table/*.txt secret/gitleaks/gitleaks.toml
+//go:embed internal/programs/table.go paths/agents.go paths/own.go paths/table.go
 //go:embed secret/bytes.go secret/encoded.go secret/find.go secret/gitleaks.go secret/loose.go secret/mask.go
 //go:embed secret/personal.go secret/privatekey.go secret/secret.go secret/view.go
 var tables embed.FS

@@ -17,7 +17,7 @@ func TestTablesDigest_CoversEveryTableAndPattern(t *testing.T) {
 			return err
 		}
 
-		isTable := path.Ext(name) == ".txt" || path.Ext(name) == ".toml"
+		isTable := path.Ext(name) == ".txt" || path.Ext(name) == ".toml" || path.Base(name) == "table.go"
 		hasPatterns := path.Dir(name) == "secret" && path.Ext(name) == ".go" && !strings.HasSuffix(name, "_test.go")
 		if !isTable && !hasPatterns {
 			return nil
