@@ -102,6 +102,8 @@ func convertToDuration(args ...ref.Val) ref.Val {
 func convertToString(args ...ref.Val) ref.Val {
 	number, isDouble := args[0].(types.Double)
 	switch {
+	case args[0] == types.NullValue:
+		return types.NewErr("null is not a string")
 	case !isDouble:
 		return args[0].ConvertToType(types.StringType)
 	case number == 0: // or -0

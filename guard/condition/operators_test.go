@@ -60,6 +60,7 @@ func TestConversions_AreExactOrFail(t *testing.T) {
 		{`string(args.amount) == "1234567"`, `"1234567"`, "true"},
 		{`string(args.amount) == "0"`, `-0`, "true"},
 		{`string(args.amount) == "1"`, `[1]`, "error"},
+		{`string(args.amount) == "1"`, `null`, "error"},
 		{`double(string(args.amount)) > 100`, `0.00001`, "false"},
 
 		{`duration(args.amount) > duration("1h")`, `"9223372036854775808ns9223372036854775808ns"`, "error"},
