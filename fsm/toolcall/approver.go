@@ -48,7 +48,7 @@ func (c *Call) denyIfSenderChoseTeam(known *Context, out *outcome.Details) bool 
 
 	var replaced, chosen *effect.Rule
 	for _, rule := range c.ApprovalRules {
-		isConfirmed := effect.Decide([]effect.Rule{*rule}, confirmed).Verdict != effect.Allow
+		isConfirmed := matches(rule, confirmed)
 		hasTeam := rule.ApproverTeam() != ""
 		switch {
 		case hasTeam && isConfirmed:
@@ -75,6 +75,10 @@ func (c *Call) denyIfSenderChoseTeam(known *Context, out *outcome.Details) bool 
 	return true
 }
 
+func matches(rule *effect.Rule, call effect.Call) bool {
+	return effect.Decide([]effect.Rule{*rule}, call).Verdict != effect.Allow
+}
+
 // isKnownToPay reports whether the region would remember the call's idempotency key without the sender's claims.
 func (c *Call) isKnownToPay(known *Context, confirmed effect.Call) bool {
 	return effect.MovesMoney(confirmed.Effects) || known.Policy.Tools.IdempotentMillis(c.Tool) > 0
@@ -84,15 +88,19 @@ func (c *Call) isKnownToPay(known *Context, confirmed effect.Call) bool {
 func (c *Call) holdRepeat(known *Context, out *outcome.Details) {
 	c.Hold(fate.RepeatRule(), out)
 
-	// A call has only one approver, so a rule that holds it anyway comes first.
-	if slices.ContainsFunc(c.ApprovalRules, func(rule *effect.Rule) bool { return rule.By != "" }) {
-		return
-	}
-
 	call := c.confirmedCall(known)
 	if !c.isKnownToPay(known, call) {
 		call = c.toEffectCall(known.Who)
 	}
+
+	// A call has only one approver, so a rule that holds it anyway comes first.
+	namesApprover := func(rule *effect.Rule) bool {
+		return rule.ApproverTeam() != "" || (rule.By != "" && matches(rule, call))
+	}
+	if slices.ContainsFunc(c.ApprovalRules, namesApprover) {
+		return
+	}
+
 	if rule := effect.FindApproverRule(known.Policy.Rules, call); rule != nil {
 		c.Hold(*rule, out)
 	}

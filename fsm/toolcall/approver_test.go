@@ -107,6 +107,7 @@ func TestApprover_IsNotChosenByUnclearedCondition(t *testing.T) {
 
 func TestApprover_OfRepeatIsNotChosenBySender(t *testing.T) {
 	const smallMailRule = "- {name: mail, ask: {what: message}, when: args.amount > 5, by: 'team:support'}\n"
+	const ownerRule = "- {name: own, ask: {what: message}, by: owner}\n"
 	const financeRule = "- {name: finance, ask: {what: money}, when: args.amount > 5, by: 'team:finance'}\n"
 
 	for name, c := range map[string]struct {
@@ -116,6 +117,7 @@ func TestApprover_OfRepeatIsNotChosenBySender(t *testing.T) {
 	}{
 		"a team's rule holds it":          {mailRule, "refund", mails, []string{"denied", "mail", "repeat"}},
 		"a team's rule only selects it":   {smallMailRule, "refund", mails, []string{"held", "repeat"}},
+		"the owner's rule holds it":       {financeRule + ownerRule, "refund", mails, []string{"held", "finance", "own", "repeat"}},
 		"only the sender knows of a bill": {financeRule, "settle", pays, []string{"held", "finance", "repeat"}},
 	} {
 		t.Run(name, func(t *testing.T) {

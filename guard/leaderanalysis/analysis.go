@@ -106,7 +106,7 @@ type call struct {
 
 	args       pci.Value      // the input, or its attachment
 	arguments  map[string]any // the same for the guard
-	unreadable bool           // the tool may read other arguments than these
+	unreadable bool           // the tool may read other arguments than these, or its directories are invalid
 
 	budget          guard.Budget
 	findings        []guard.Finding

@@ -115,10 +115,10 @@ func TestAnalyze_VerdictsUnderDefaultRules(t *testing.T) {
 		{write + `"/etc/sudoers"},"directories":{"dir":"/etc"}`, "", "deny directories"},
 		{bash + `{"command":"rm -rf /usr/lib"},"directories":{"dir":"/usr"}`, "", "deny"},
 		{bash + harmful + `,"directories":{"dir":"/","home":"/"}`, "", "deny"},
-		{bash + harmful + `,"directories":{"dir":7}`, "", "deny"},
+		{bash + harmful + `,"directories":{"dir":7}`, "", "deny unreadable"},
 		{bash + `{"command":"ls"},"directories":{"dir":"/","home":"/"}`, "", "allow"},
-		{bash + `{"command":"ls"},"directories":{"dir":"shop"}`, "", "ask"},
-		{bash + `{"command":"ls"},"directories":@0`, "not JSON", "ask"},
+		{bash + `{"command":"ls"},"directories":{"dir":"shop"}`, "", "ask unreadable"},
+		{bash + `{"command":"ls"},"directories":@0`, "not JSON", "ask unreadable"},
 		{bash + `{"command":"echo x > passwd"},"directories":{"dir":"/etc"}`, "", "deny"},
 		{write + `"sudoers"},"directories":{"dir":"/etc"}`, "", "deny directories"},
 

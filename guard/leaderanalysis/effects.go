@@ -40,7 +40,8 @@ func (c *call) findEffects() {
 	text, _ := c.jsonOf(c.dirs) // a missing attachment is not valid
 	claimed, valid := parseDirs(text)
 	if !valid {
-		c.findings = append(c.findings, guard.Finding{Effect: guard.UnknownCode()})
+		// The sender can choose this. Without the gap, which no verifier permits, it could choose the approver too.
+		c.unreadable = true
 		c.examineWithoutDirs("")
 		return
 	}

@@ -52,7 +52,7 @@ const (
 	GapDirectories Gap = "directories" // a file tool was called without data.directories
 	GapDisk        Gap = "disk"        // a database client runs unseen statements; data and service changes are assumed
 
-	GapUnreadable Gap = "unreadable" // the input is empty, or is not unambiguous JSON
+	GapUnreadable Gap = "unreadable" // the input is empty or ambiguous, or the directories are invalid
 )
 
 // Complete reports whether the effects cover the call's whole input. That includes [GapDisk], because the analysis then

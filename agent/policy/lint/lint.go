@@ -73,6 +73,7 @@ func (f *File) lint() (problems constitution.Problems) {
 		lint.lintSpelling()
 		lint.lintCondition(uses)
 		lint.lintOverlaps(all.Rules)
+		lint.lintClaimedTeam(uses, all.Rules)
 		lint.lintExemption(plain, forAll)
 	}
 	return problems
@@ -172,6 +173,25 @@ func (l ruleLint) lintOverlaps(others []effect.Rule) {
 		if conflict && meet {
 			l.warn("by", "calls that also require approval under rule %s can never be approved: "+
 				"it requires a different approver, and a call can have only one", other.Name)
+			return
+		}
+	}
+}
+
+// lintClaimedTeam warns of a team's rule that only the agent can evaluate, and that therefore replaces no approver.
+func (l ruleLint) lintClaimedTeam(uses condition.Uses, others []effect.Rule) {
+	readsClaim := slices.Contains(uses.Variables, "context") || slices.Contains(uses.Variables, "earlier")
+	if l.rule.ApproverTeam() == "" || (!readsClaim && l.rule.Match.TargetOrigin == "") {
+		return
+	}
+
+	selected := l.rule.Match
+	selected.TargetOrigin = ""
+	for _, other := range others {
+		meet := covers(&other.Match, &selected) || covers(&selected, &other.Match)
+		if meet && other.Decision == effect.Ask && other.ApproverTeam() == "" {
+			l.warn("by", "calls that rule %s also holds are denied, because the region can't confirm an origin, "+
+				"context or earlier calls: give both rules the same `by`", other.Name)
 			return
 		}
 	}

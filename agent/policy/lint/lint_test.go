@@ -48,6 +48,10 @@ func TestWarnings(t *testing.T) {
 		`deny: {tool: a}, when: "!(context.plan == 'paid' || args.tip <= 10)"`: "",
 		`deny: {tool: a}, when: "args.n > 9 || args.tip > 10"`:                 "",
 
+		`ask: {origin: outside}, by: "team:finance"`:                "can't confirm",
+		`ask: {what: money}, when: context.vip, by: "team:finance"`: "are denied",
+		`ask: {tool: a}, when: context.vip, by: "team:finance"`:     "",
+
 		`ask: {tool: a}, by: owner}, {name: b, ask: {tool: a}, by: "team:finance"`: "can never be approved",
 
 		`ask: {tool: a}, by: "team:finance"}, {name: b, ask: {tool: a}, by: "team:legal"`: "can never be approved",
