@@ -134,7 +134,7 @@ func validData() []actionData {
 				"region":   "a",
 				"document": hash,
 				"previous": "",
-				"layer":    fields{"labels": fields{}, "rules": []any{}, "version": 4},
+				"layer":    fields{"labels": fields{}, "rules": []any{}, "version": 1},
 			},
 			cosigners,
 		},

@@ -22,7 +22,7 @@ import (
 
 func TestFate_UsesThresholdOfConstitution(t *testing.T) {
 	for threshold, want := range map[string]pci.Code{"0.91": pci.RejectFateViolation, "0.9": pci.Success} {
-		r := fsmrig.New(t, fsmrig.FederationWithConstitution("version: 4\nthresholds: {fate_min: "+threshold+"}"))
+		r := fsmrig.New(t, fsmrig.FederationWithConstitution("version: 1\nthresholds: {fate_min: "+threshold+"}"))
 		a := r.RegisterAgent("alice")
 		r.SubmitExpect(want, a.Sign("session.transition", fsmtest.Transition("s", "computing", "region", "a"), a.Document, fsmrig.ClaimSNR(0.9)))
 	}
@@ -176,7 +176,7 @@ func TestFate_IsFastUnderCostliestRules(t *testing.T) {
 
 func TestEvaluateStep_PredictsDenials(t *testing.T) {
 	const notJudged = "effects-not-evaluated"
-	con := fsmtest.Constitution("version: 4\nrules:\n" + fsmrig.RefundLimitRule)
+	con := fsmtest.Constitution("version: 1\nrules:\n" + fsmrig.RefundLimitRule)
 	amounts := func(n int64) map[string]any { return map[string]any{"amount": n * effect.AmountUnit} }
 
 	for name, c := range map[string]struct {

@@ -16,7 +16,7 @@ import (
 
 // TestReceipt_IsRebuiltFromEntry reads receipts of all kinds from their entries again.
 func TestReceipt_IsRebuiltFromEntry(t *testing.T) {
-	r := fsmrig.New(t, fsmrig.FederationWithConstitution("version: 4"))
+	r := fsmrig.New(t, fsmrig.FederationWithConstitution("version: 1"))
 	a := r.RegisterAgent("alice")
 	head := r.OpenAndAdvanceSession(a, "s").Head
 	var receipts []fsm.Receipt

@@ -52,7 +52,7 @@ func TestVerdict_GiniFailsInUnequalMarket(t *testing.T) {
 func TestVerdict_SizeFailsIfRuleDeniesValidCalls(t *testing.T) {
 	plan := planOf(t, "{nodes: 1, regions: 1, rate: 100, duration: 2s}")
 	plan.Config.Change = func(d *federation.Document) {
-		blind := fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: No.}]}")
+		blind := fsmtest.Constitution("{version: 1, rules: [{name: blind, deny: {does: read}, message: No.}]}")
 		d.Constitution.Rules = append(d.Constitution.Rules, blind.Rules...)
 	}
 

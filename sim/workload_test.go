@@ -78,7 +78,7 @@ func TestWorkload_DetectsMisconfiguredGates(t *testing.T) {
 			"approval-needed claimed-snr gate in a denied a proof that only the snr gate should deny", 300,
 		},
 		"a rule against reading": {func(c *constitution.Constitution) {
-			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
+			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 1, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
 		}, invariant.Valid, "the ethics gate in a denied a valid proof", 300},
 		"no breaker": {
 			func(c *constitution.Constitution) { c.Breaker.OpenBelow = 0 }, invariant.Bad,

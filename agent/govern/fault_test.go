@@ -111,7 +111,7 @@ func TestFault_FullOutboxStillLogsVerdict(t *testing.T) {
 }
 
 func TestFault_DeniesReadThatCountsTowardLimit(t *testing.T) {
-	rules := fsmtest.Constitution("version: 4\nrules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]")
+	rules := fsmtest.Constitution("version: 1\nrules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]")
 	evaluator := policy.NewEvaluator(settings.PolicyOf(&rules))
 	for tool, want := range map[string]effect.Verdict{"Read": effect.Deny, "read_file": effect.Allow} {
 		call := governtest.CallWithID(t, "1", tool, `{"file_path":"a"}`)

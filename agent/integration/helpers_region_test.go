@@ -294,7 +294,7 @@ func startRegionWithRules(t *testing.T, rules ...string) *testRegion {
 	check.E2E(t)
 
 	const tools = "tools: {refund: {does: pays}, credit: {does: pays, idempotent: 12h}}"
-	text := "version: 4\n" + tools + "\nrules: [" + strings.Join(rules, ", ") + "]\n"
+	text := "version: 1\n" + tools + "\nrules: [" + strings.Join(rules, ", ") + "]\n"
 	parsed, err := constitution.Parse([]byte(text))
 	check.NoError(t, err)
 	region := connectToRegion(t, startRegion(t, func(document *federation.Document) {

@@ -112,7 +112,7 @@ func (r *policyRun) decideRequest(t *testing.T, id string, c *policyCall) {
 
 func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 	t.Helper()
-	written := fsmtest.Constitution("version: 4\n" + policy)
+	written := fsmtest.Constitution("version: 1\n" + policy)
 	node := startRegion(t, func(d *federation.Document) {
 		d.Constitution.Rules = written.Rules
 		d.Constitution.Tools = written.Tools

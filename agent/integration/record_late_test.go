@@ -208,7 +208,7 @@ func beginLateCall(t *testing.T, rules ...string) *lateCall {
 // withRules replaces the rules of a federation document.
 func withRules(t *testing.T, rules ...string) func(*federation.Document) {
 	rules = append(rules, `{name: unused, deny: {tool: other}}`) // an empty list would mean the default rules
-	parsed, err := constitution.Parse([]byte("version: 4\nrules: [" + strings.Join(rules, ", ") + "]\n"))
+	parsed, err := constitution.Parse([]byte("version: 1\nrules: [" + strings.Join(rules, ", ") + "]\n"))
 	check.NoError(t, err)
 	return func(document *federation.Document) { document.Constitution.Rules = parsed.Rules }
 }

@@ -286,7 +286,7 @@ func (r *sidecarRegion) adoptRules(rules string) {
 	was, _, err := operate.ActiveDocument(r.t.Context(), r.operator.Client)
 	check.NoError(r.t, err)
 	next := was.Next()
-	next.Constitution.Rules = fsmtest.Constitution("version: 4\n" + rules).Rules
+	next.Constitution.Rules = fsmtest.Constitution("version: 1\n" + rules).Rules
 	_, err = r.operator.Propose(r.t.Context(), was, next)
 	check.NoError(r.t, err)
 }

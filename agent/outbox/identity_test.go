@@ -49,7 +49,7 @@ func (r *fakeRegistry) openOutbox(t *testing.T, dir string) *Outbox {
 	t.Helper()
 	byTeam := func(d *federation.Document) {
 		selector := cmp.Or(r.selector, "unless_who: 'team:finance'")
-		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: a, deny: {" + selector + "}}]")
+		d.Constitution = fsmtest.Constitution("version: 1\nrules: [{name: a, deny: {" + selector + "}}]")
 	}
 	agent := settings.Standalone{
 		AgentID:  "bot",

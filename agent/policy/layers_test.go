@@ -20,7 +20,7 @@ import (
 )
 
 func policyWith(text string) *settings.Policy {
-	written := fsmtest.Constitution("version: 4\n" + text)
+	written := fsmtest.Constitution("version: 1\n" + text)
 	return settings.PolicyOf(&written)
 }
 

@@ -41,7 +41,7 @@ type fakeVoter struct {
 }
 
 func ruleText(name string) string {
-	return "version: 4\nrules: [{name: " + name + ", deny: {tool: x}}]"
+	return "version: 1\nrules: [{name: " + name + ", deny: {tool: x}}]"
 }
 
 func onlyRule(name string) func(*federation.Document) {

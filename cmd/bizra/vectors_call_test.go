@@ -38,7 +38,7 @@ type provenCall struct {
 const (
 	refund900  = `{"amount":900,"order":"A-1042"}`
 	refund1    = `{"amount":1,"order":"A-1042"}`
-	shopPolicy = `version: 4
+	shopPolicy = `version: 1
 disclose: []
 rules:
 - {name: payment, ask: {tool: refund}, by: "team:finance"}

@@ -226,7 +226,7 @@ func (f *forger) addConstitutionCases() {
 // addLimitCases adds a call above a limit, which waits. Its rule names no effect.
 func (f *forger) addLimitCases() {
 	fed := fsmtest.New(4, 1, func(d *federation.Document) {
-		d.Constitution = fsmtest.Constitution(`version: 4
+		d.Constitution = fsmtest.Constitution(`version: 1
 rules:
 - {name: large, ask: {tool: refund}, by: "team:finance", above: {sum: amount, limit: 100, per: day}}
 - {name: never, deny: {tool: refund}, audit: true}`)

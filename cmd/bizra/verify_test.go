@@ -258,7 +258,7 @@ func TestVerify_RepeatsLeaderAnalysis(t *testing.T) {
 
 func TestVerify_ConfirmsNothingWithoutCallsConstitution(t *testing.T) {
 	withRules := func(rules string) func(*federation.Document) {
-		return func(d *federation.Document) { d.Constitution = fsmtest.Constitution("version: 4\nrules: " + rules) }
+		return func(d *federation.Document) { d.Constitution = fsmtest.Constitution("version: 1\nrules: " + rules) }
 	}
 	pinned := fsmtest.New(4, 1, withRules("[]"), fsmtest.OpenRegistration)
 	fed := pinned.Next(func(d *federation.Document) {

@@ -1,4 +1,4 @@
-version: 4
+version: 1
 extends: default
 tools:
   refund: {does: pays, idempotent: 12h}  # the bank pays only once for each key, so a retry needs no person

@@ -1,4 +1,4 @@
-version: 4
+version: 1
 extends: default
 rules:
   - name: payment  # replaces the built-in rule, which asks about every payment

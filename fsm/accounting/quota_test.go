@@ -47,7 +47,7 @@ func TestQuota(t *testing.T) {
 		"bytes a day":     {"bytes_per_day: 12000", fsmrig.Day, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := fsmrig.New(t, fsmrig.FederationWithConstitution("version: 4\nlimits: {"+c.limits+"}"))
+			r := fsmrig.New(t, fsmrig.FederationWithConstitution("version: 1\nlimits: {"+c.limits+"}"))
 			a, b := r.RegisterAgent("alice"), r.RegisterAgent("bob")
 			r.Now += 1234
 			for range 2 {

@@ -74,7 +74,7 @@ func New(regions, voters int, change ...func(*federation.Document)) *Federation 
 // NewSeeded is like [New], but also derives the keys from a label.
 func NewSeeded(label string, regions, voters int, change ...func(*federation.Document)) *Federation {
 	fed := &Federation{
-		Document:  &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 4")},
+		Document:  &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 1")},
 		LogKeys:   map[string]*pci.PrivateKey{},
 		Cosign:    map[string]*pci.PrivateKey{},
 		Operators: map[string]*pci.PrivateKey{},
@@ -152,7 +152,7 @@ func Market(d *federation.Document) {
 
 // Rules adds a few rules that do not change with the default ones.
 func Rules(d *federation.Document) {
-	parsed := Constitution(`version: 4
+	parsed := Constitution(`version: 1
 labels: {production: "*prod*"}
 rules:
 - {name: home, deny: {does: delete, where: [home, system], whole: true}, message: Name the files of the task.}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestBudget_ParsesLimits(t *testing.T) {
-	const prefix = "version: 4\nextends: default\nbudget: "
+	const prefix = "version: 1\nextends: default\nbudget: "
 	c, err := constitution.Parse([]byte(prefix + "{tokens_per_session: 2_000_000, usd_per_session: 0.29, usd_per_day: 50}"))
 	if err != nil {
 		t.Fatal(err)

@@ -1,12 +1,12 @@
 # The default constitution: the thresholds that proofs must meet, and what agents are allowed to do.
 #
-# To add your own rules, put them in a file that starts with `version: 4` and `extends: default`.
+# To add your own rules, put them in a file that starts with `version: 1` and `extends: default`.
 # To remove rules, edit a copy of this file. Validate it with `bizra check --constitution FILE`, and activate
 # it with `bizra constitution apply`. For multiple regions, see `bizra federation propose`.
 #
 # Every proof includes the hash of the active constitution. Whitespace, comments and field order do not
 # affect the hash, but rule order does.
-version: 4
+version: 1
 
 thresholds:
   ihsan_min: 0.95               # minimum ihsan_score that a proof can claim

@@ -17,7 +17,7 @@ import (
 )
 
 // Version is the version of the constitution format.
-const Version = 4
+const Version = 1
 
 // Limits on the size of a constitution.
 const (
@@ -55,7 +55,7 @@ const (
 
 const digestDomain = "bizra-constitution-v1:"
 
-// Constitution is a parsed constitution in format version 4. The zero value is not valid; start with [Default]. A
+// Constitution is a parsed constitution in format version 1. The zero value is not valid; start with [Default]. A
 // constitution is replicated state and is never read from a node's local configuration.
 type Constitution struct {
 	Thresholds Thresholds

@@ -50,10 +50,10 @@ func TestDefault_Values(t *testing.T) {
 // Neither omitted defaults nor the notation change the hash.
 func TestPolicyHash_IgnoresNotation(t *testing.T) {
 	texts := []string{
-		"version: 4\nrules: [{name: a, deny: {does: delete, where: [home, system]}, message: No x.}]\n",
-		"# a comment\nrules:\n  - message: |\n      No x.\n    deny:\n      where: [system, home]\n      does: [delete]\n    name: \"a\"   # another\n\nversion: 4\nlabels: {}\n",
-		`{"version": 4, "rules": [{"name": "a", "deny": {"does": "delete", "where": ["home", "system"]}, "message": "No x."}], "thresholds": {"ihsan_min": 0.950, "snr_min": 8.5e-1}}`,
-		"version: 4\nlimits: {refusals_per_minute: 60, open_registration: false}\nbudget: {tier_max: mega}\ndisclose: [{what: money}, {who: unattended, unless_tool: model}]\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
+		"version: 1\nrules: [{name: a, deny: {does: delete, where: [home, system]}, message: No x.}]\n",
+		"# a comment\nrules:\n  - message: |\n      No x.\n    deny:\n      where: [system, home]\n      does: [delete]\n    name: \"a\"   # another\n\nversion: 1\nlabels: {}\n",
+		`{"version": 1, "rules": [{"name": "a", "deny": {"does": "delete", "where": ["home", "system"]}, "message": "No x."}], "thresholds": {"ihsan_min": 0.950, "snr_min": 8.5e-1}}`,
+		"version: 1\nlimits: {refusals_per_minute: 60, open_registration: false}\nbudget: {tier_max: mega}\ndisclose: [{what: money}, {who: unattended, unless_tool: model}]\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
 	}
 
 	first := ""
@@ -92,7 +92,7 @@ func TestPolicyHash_IgnoresNotation(t *testing.T) {
 		`"disclose":[{"what":["money"]},{"unless_tool":["model"],"who":["unattended"]}],` +
 		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"history_days":30,"memories_per_owner":100000,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
 		`"rules":[{"deny":{"does":["delete"],"where":["home","system"]},"message":"No x.","name":"a"}],` +
-		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":4}`
+		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":1}`
 
 	if got := string(c.Canonical()); got != canonical {
 		t.Errorf("canonical form\n%s\nwant\n%s", got, canonical)

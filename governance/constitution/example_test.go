@@ -9,7 +9,7 @@ import (
 
 func Example() {
 	c, err := constitution.Parse([]byte(`
-version: 4
+version: 1
 rules:
   - name: home
     deny: {does: delete, where: [home, system]}
@@ -32,7 +32,7 @@ rules:
 }
 
 func ExampleProblems() {
-	_, err := constitution.Parse([]byte("version: 4\nthresholds:\n  ihsan_min: 95\n"))
+	_, err := constitution.Parse([]byte("version: 1\nthresholds:\n  ihsan_min: 95\n"))
 	fmt.Println(err)
 	// Output:
 	// constitution: line 3, column 14: thresholds.ihsan_min: is 95, but must be from 0 to 1

@@ -11,7 +11,7 @@ import (
 // A document that extends the default adds to its labels and rules. A built-in rule is replaced only by one with the
 // same name.
 func TestExtends_MergesWithDefault(t *testing.T) {
-	const prefix = "version: 4\nextends: default\n"
+	const prefix = "version: 1\nextends: default\n"
 	base := defaultConstitution(t)
 	if hash, err := constitution.Hash([]byte(prefix)); err != nil || hash != base.PolicyHash() {
 		t.Errorf("without labels and rules of its own, a document has the hash %s (%v), want the default one, %s",
@@ -46,13 +46,13 @@ rules:
 	if _, err := constitution.Parse([]byte(prefix + "rules:\n" + many.String())); err == nil || !strings.Contains(err.Error(), "extends: exceeds a limit") {
 		t.Errorf("with one rule too many in all, the error is %v", err)
 	}
-	if _, err := constitution.ParseCanonical([]byte(`{"extends":"default","version":4}`)); err == nil {
+	if _, err := constitution.ParseCanonical([]byte(`{"extends":"default","version":1}`)); err == nil {
 		t.Error("replicated state may extend the default of this program")
 	}
 }
 
 func TestExtends_AuditModeRuleCannotReplaceBuiltIn(t *testing.T) {
-	const text = "version: 4\nextends: default\nrules: [{name: %s, ask: {what: money}, audit: true}]"
+	const text = "version: 1\nextends: default\nrules: [{name: %s, ask: {what: money}, audit: true}]"
 	for name, want := range map[string]string{"payment": "would disable", "payment-next": "<nil>"} {
 		if _, err := constitution.Parse(fmt.Appendf(nil, text, name)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("a trial with the name %s gives %v, want %s", name, err, want)

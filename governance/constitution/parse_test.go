@@ -108,10 +108,10 @@ func TestParse_EnforcesLimits(t *testing.T) {
 		{"longer name", "rules:\n" + rule(x(constitution.NameBytesMax+1), "m"), false},
 		{"longest message", "rules:\n" + rule("r", x(constitution.MessageBytesMax)), true},
 		{"longer message", "rules:\n" + rule("r", x(constitution.MessageBytesMax+1)), false},
-		{"largest document", "#" + x(constitution.DocumentBytesMax-len("version: 4\n#\n")) + "\n", true},
-		{"larger document", "#" + x(constitution.DocumentBytesMax-len("version: 4\n#\n")+1) + "\n", false},
+		{"largest document", "#" + x(constitution.DocumentBytesMax-len("version: 1\n#\n")) + "\n", true},
+		{"larger document", "#" + x(constitution.DocumentBytesMax-len("version: 1\n#\n")+1) + "\n", false},
 	} {
-		_, err := constitution.Parse([]byte("version: 4\n" + c.text))
+		_, err := constitution.Parse([]byte("version: 1\n" + c.text))
 		if (err == nil) != c.ok {
 			t.Errorf("%s: error %v", c.name, err)
 		}
@@ -130,7 +130,7 @@ func TestParse_RejectsUnquotedNegation(t *testing.T) {
 		"'! has(args.a)'":       false,
 		">\n    !has(args.a)":   false,
 	} {
-		_, err := constitution.Parse([]byte("version: 4\nrules:\n- name: a\n  deny: {tool: t}\n  when: " + when))
+		_, err := constitution.Parse([]byte("version: 1\nrules:\n- name: a\n  deny: {tool: t}\n  when: " + when))
 		if (err != nil) != wantErr || (wantErr && !strings.Contains(err.Error(), "quote the value")) {
 			t.Errorf("parsed when: %s, got error %v, want a refusal: %v", when, err, wantErr)
 		}
@@ -154,10 +154,10 @@ func TestParseCanonical_RejectsNonCanonicalInput(t *testing.T) {
 		"other number":  strings.Replace(string(text), `"ihsan_min":0.95,`, `"ihsan_min":0.950,`, 1),
 		"not sorted":    strings.Replace(string(text), `"where":["home","project",`, `"where":["project","home",`, 1),
 		"no list":       strings.Replace(string(text), `"does":["delete"]`, `"does":"delete"`, 1),
-		"unknown field": strings.Replace(string(text), `"version":4`, `"version":4,"x":1`, 1),
-		"version":       strings.Replace(string(text), `"version":4`, `"version":2`, 1),
+		"unknown field": strings.Replace(string(text), `"version":1`, `"version":1,"x":1`, 1),
+		"version":       strings.Replace(string(text), `"version":1`, `"version":2`, 1),
 		"bad rule":      strings.Replace(string(text), `"does":["delete"]`, `"does":["paint"]`, 1),
-		"duplicate":     strings.Replace(string(text), `"version":4`, `"version":4,"version":4`, 1),
+		"duplicate":     strings.Replace(string(text), `"version":1`, `"version":1,"version":1`, 1),
 		"no object":     `[]`,
 		"no JSON":       `{`,
 	} {
@@ -255,10 +255,10 @@ func drawSubset[T ~string](rt *rapid.T, values []T) []T {
 func FuzzParse(f *testing.F) {
 	f.Add(constitution.DefaultText()[:1500])
 	for _, s := range []string{
-		"version: 4\n", "version: 4\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}",
-		"!!binary x", "[[[[", "version: 4\nlabels: {t: ['*a*', b]}",
-		"version: 4\r\n", "\xff", "? {a: b}\n: c", "version: 4\n---\nversion: 4", "%YAML 1.1\n---\n",
-		"version: 4\nrules:\n- ask: {what: []}\n", "\t",
+		"version: 1\n", "version: 1\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}",
+		"!!binary x", "[[[[", "version: 1\nlabels: {t: ['*a*', b]}",
+		"version: 1\r\n", "\xff", "? {a: b}\n: c", "version: 1\n---\nversion: 1", "%YAML 1.1\n---\n",
+		"version: 1\nrules:\n- ask: {what: []}\n", "\t",
 	} {
 		f.Add([]byte(s))
 	}
@@ -293,13 +293,13 @@ func FuzzParse(f *testing.F) {
 }
 
 func FuzzParseCanonical(f *testing.F) {
-	c, err := constitution.Parse([]byte("version: 4\nrules: [{name: a, deny: {does: read}, message: m}]"))
+	c, err := constitution.Parse([]byte("version: 1\nrules: [{name: a, deny: {does: read}, message: m}]"))
 	if err != nil {
 		f.Fatal(err)
 	}
 
 	f.Add(c.Canonical())
-	f.Add([]byte(`{"version":4}`))
+	f.Add([]byte(`{"version":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		c, err := constitution.ParseCanonical(text)
 		if err != nil {
@@ -344,7 +344,7 @@ func TestParse_ExplainsInvalidRulesAndTools(t *testing.T) {
 		{"tools: {a: read}", "tools.a"},
 		{"tools: {a: {does: juggle}}", "juggle"},
 	} {
-		_, err := constitution.Parse([]byte("version: 4\n" + test.text))
+		_, err := constitution.Parse([]byte("version: 1\n" + test.text))
 		if err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%.80s: got %v, want %q", test.text, err, test.want)
 		}

@@ -17,7 +17,7 @@ func TestPolicy_DiscloseReplacesDefault(t *testing.T) {
 		"disclose: []":     {},
 		"extends: default\ndisclose: [{tool: mail}]": {mail: true},
 	} {
-		parsed, err := constitution.Parse([]byte("version: 4\n" + text))
+		parsed, err := constitution.Parse([]byte("version: 1\n" + text))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,7 @@ import (
 
 func TestTools_ParseResource(t *testing.T) {
 	parse := func(resource string) (*constitution.Constitution, error) {
-		return constitution.Parse([]byte("version: 4\nextends: default\ntools: {train: {resource: " + resource + "}}"))
+		return constitution.Parse([]byte("version: 1\nextends: default\ntools: {train: {resource: " + resource + "}}"))
 	}
 
 	written, err := parse("{type: gpu, quantity: 2}")
@@ -43,7 +43,7 @@ func TestTools_ParseResource(t *testing.T) {
 
 func TestTools_ParseIdempotent(t *testing.T) {
 	parse := func(tool string) (*constitution.Constitution, error) {
-		return constitution.Parse([]byte("version: 4\nextends: default\ntools: {" + tool + "}"))
+		return constitution.Parse([]byte("version: 1\nextends: default\ntools: {" + tool + "}"))
 	}
 
 	written := check.Must(parse("refund: {does: pays, idempotent: 30d}"))

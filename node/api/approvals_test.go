@@ -29,7 +29,7 @@ import (
 func newRefundsRegion(t *testing.T) (*testregion.Region, *server) {
 	t.Helper()
 	r := testregion.NewAt(t, fsmtest.New(1, 1, func(d *federation.Document) {
-		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: r, ask: {tool: refund}, by: 'team:finance'}]")
+		d.Constitution = fsmtest.Constitution("version: 1\nrules: [{name: r, ask: {tool: refund}, by: 'team:finance'}]")
 	}), "a", time.Now().UnixMilli())
 
 	cfg, _ := configWithTokens()

@@ -96,7 +96,7 @@ type disguisedShop struct {
 }
 
 func newDisguisedShop(t *testing.T) *disguisedShop {
-	rules := fsmtest.Constitution(`version: 4
+	rules := fsmtest.Constitution(`version: 1
 tools: {refund: {does: pays}}
 rules:
 - {name: decoy, ask: {what: files}}

@@ -26,7 +26,7 @@ var mailApproval = fmt.Sprintf("%064d", 1)
 func newApprovedMailRegion(t *testing.T) *testregion.Region {
 	t.Helper()
 	rules := func(d *federation.Document) {
-		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: mail, ask: {tool: mail}}]")
+		d.Constitution = fsmtest.Constitution("version: 1\nrules: [{name: mail, ask: {tool: mail}}]")
 	}
 	r := testregion.New(t, fsmtest.New(4, 1, rules, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), "a")
 	r.Enroll("bot", "shop")

@@ -256,7 +256,7 @@ func TestVisibility_AddedEffectsOnlyForReadersAndSigners(t *testing.T) {
 }
 
 func TestVisibility_AmountsOnlyForReadersAndSigners(t *testing.T) {
-	rules := fsmtest.Constitution("version: 4\nrules: [{name: daily, deny: {tool: pay}, above: {sum: amount, limit: 5, per: day}}]")
+	rules := fsmtest.Constitution("version: 1\nrules: [{name: daily, deny: {tool: pay}, above: {sum: amount, limit: 5, per: day}}]")
 	r := testregion.New(t, fsmtest.New(1, 1, func(d *federation.Document) { d.Constitution.Rules = rules.Rules }), "a")
 	alice := r.Enroll("alice", "acme")
 	bob := r.Enroll("bob", "other")

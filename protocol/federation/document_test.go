@@ -106,8 +106,8 @@ func TestParse_RejectsInvalidDocuments(t *testing.T) {
 		{"unknown field", strings.Replace(good, `"format":1`, `"format":1,"more":1`, 1), "more"},
 		{"single_owner false", strings.Replace(good, `"voters":`, `"single_owner":false,"voters":`, 1), "omitted if false"},
 		{"newer format", strings.Replace(good, `"format":1`, `"format":3`, 1), "a newer version of bizra may be able to read it"},
-		{"newer constitution", strings.Replace(good, `"version":4}`, `"version":9}`, 1), "a newer version of bizra may be able to read it"},
-		{"older constitution", strings.Replace(good, `"version":4}`, `"version":1}`, 1), "supports version 4"},
+		{"newer constitution", strings.Replace(good, `},"version":1}`, `},"version":9}`, 1), "a newer version of bizra may be able to read it"},
+		{"older constitution", strings.Replace(good, `},"version":1}`, `},"version":0}`, 1), "supports version 1"},
 		{"no constitution", "{" + after(good, `},"format"`, `"format"`), "constitution is required"},
 		{"constitution without a field", strings.Replace(good, `"snr_min":0.85,`, "", 1), "not in canonical form"},
 		{"rule that cannot be", change(func(d *federation.Document) {

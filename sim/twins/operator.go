@@ -92,7 +92,7 @@ func listOperations(own *federation.Document, region string, other foreignKey) (
 		"role":   string(grant.ReadReplica),
 		"key":    key,
 	}
-	layer := map[string]any{"labels": map[string]any{}, "rules": []any{}, "version": 4}
+	layer := map[string]any{"labels": map[string]any{}, "rules": []any{}, "version": 1}
 	confirmation := map[string]any{
 		"document": ownDigest, "origin": other.region.Name, "replaces": "", "checkpoint": "1:" + key,
 	}

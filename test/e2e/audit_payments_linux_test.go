@@ -36,7 +36,7 @@ const (
 )
 
 // paymentPolicy is the policy in docs/agents/approvals.md, with a number that makes each version differ.
-const paymentPolicy = `version: 4
+const paymentPolicy = `version: 1
 extends: default
 tools:
   refund: {does: pays}

@@ -25,7 +25,7 @@ func TestConstitution_AppliesOnWorkstation(t *testing.T) {
 		}
 	}
 
-	write("version: 4\n" + own)
+	write("version: 1\n" + own)
 	if _, stderr, code := u.run("constitution", "apply", rules); code != 2 || !strings.Contains(stderr, "extends: default") {
 		t.Errorf("without the built-in rules and a terminal: exit %d, want 2 and how to keep them: %s", code, stderr)
 	}
@@ -34,7 +34,7 @@ func TestConstitution_AppliesOnWorkstation(t *testing.T) {
 			code, screen)
 	}
 
-	write("version: 4\nextends: default\n" + own)
+	write("version: 1\nextends: default\n" + own)
 	if screen, code := u.runInTerminal([][2]string{{"Passphrase for", passphrase}}, "constitution", "apply", rules); code != 0 || !strings.Contains(screen, "keeps limits.open_registration: true") {
 		t.Fatalf("bizra constitution apply: exit %d, want 0 and why the policy hash is not that of the file; the screen:\n%s",
 			code, screen)

@@ -30,7 +30,7 @@ func TestConstitution_ChangesUnderLoad(t *testing.T) {
 	replica.AwaitReady()
 
 	policy := filepath.Join(r.Dir, "policy.yaml")
-	if err := os.WriteFile(policy, []byte("version: 4\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
+	if err := os.WriteFile(policy, []byte("version: 1\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	hash := r.policyHash(policy)
@@ -108,7 +108,7 @@ func TestConstitution_ChangesWhileRegionIsDown(t *testing.T) {
 	d.Voters[0].Kill()
 
 	policy, second := filepath.Join(a.Dir, "policy.yaml"), filepath.Join(a.Voters[0].DataDir, "federation.json")
-	if err := os.WriteFile(policy, []byte("version: 4\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
+	if err := os.WriteFile(policy, []byte("version: 1\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	a.MustBizra("constitution", "apply", policy, "--yes", "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP)

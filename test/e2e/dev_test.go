@@ -220,7 +220,7 @@ $ outranks && bizra login --use none
 // devPolicyTour starts the federation of [devLoginTour] again, with a limit of LIMIT.
 const devPolicyTour = `
 ~~~yaml policy.yaml
-version: 4
+version: 1
 extends: default
 rules:
   - {name: daily-limit, deny: {tool: refund}, above: {sum: amount, limit: LIMIT, per: day}}
@@ -254,7 +254,7 @@ $ bizra session show s1
 // The first commands accept that another `bizra dev` of this machine may have the default port.
 const devNewcomerTour = `
 ~~~yaml policy.yaml
-version: 4
+version: 1
 extends: default
 rules:
   - {name: daily-limit, deny: {tool: refund}, above: {sum: amount, limit: 5000, per: day}}

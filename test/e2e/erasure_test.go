@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const refundsRequireApproval = `version: 4
+const refundsRequireApproval = `version: 1
 extends: default
 tools:
   refund: {does: changes}

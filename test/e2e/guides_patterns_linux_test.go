@@ -68,7 +68,7 @@ func TestGuides_Patterns(t *testing.T) {
 		bizra login bz1f…
 		admin$ bizra login bz1f…`)
 	tour.expect(tour.start(find), find.want[0])
-	tour.followText(`admin$ echo '{version: 4, extends: default, finders: ["9b2e…"]}' > policy.yaml
+	tour.followText(`admin$ echo '{version: 1, extends: default, finders: ["9b2e…"]}' > policy.yaml
 		admin$ bizra constitution apply policy.yaml --yes
 		admin$ bizra invite region
 		bizra node --init … --join bz1r…

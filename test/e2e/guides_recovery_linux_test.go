@@ -239,7 +239,7 @@ func (r *recoveryTour) buildOldFederation() {
 
 	r.step("the federation is created")
 	r.followSection("operations.md", "Set up a region of three servers")
-	r.run("admin", `printf 'version: 4\nextends: default\nlimits: {history_days: 2}\n' > short.yaml &&
+	r.run("admin", `printf 'version: 1\nextends: default\nlimits: {history_days: 2}\n' > short.yaml &&
 		bizra constitution apply short.yaml --yes`)
 	bootstrap := r.sectionSteps("federation.md", "Set up a federation")
 	r.follow(bootstrap[:firstCheck(bootstrap)])

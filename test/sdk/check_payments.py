@@ -37,7 +37,7 @@ MODEL_TURNS_MAX = 50  # that a container survives
 PIN_LAG_MAX = 20  # versions; a bundle has room for a few more
 
 POLICY = """\
-version: 4
+version: 1
 extends: default
 tools:
   refund: {{does: pays, idempotent: 12h}}

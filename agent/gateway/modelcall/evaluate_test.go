@@ -18,7 +18,7 @@ const leakedToken = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
 // constitutionWithRule returns the default rules and one more, as a team writes it.
 func constitutionWithRule(t *testing.T, rule string) *constitution.Constitution {
 	t.Helper()
-	c, err := constitution.Parse([]byte("version: 4\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    " + rule + "\n"))
+	c, err := constitution.Parse([]byte("version: 1\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    " + rule + "\n"))
 	noError(t, err)
 	return c
 }

@@ -60,7 +60,7 @@ func BoundedModelRequest(session string, input, output int64) *modelcall.Request
 // WithRule returns the default rules and one more, as a team writes it.
 func WithRule(t *testing.T, rule string) *constitution.Constitution {
 	t.Helper()
-	const head = "version: 4\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    "
+	const head = "version: 1\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    "
 	c, err := constitution.Parse([]byte(head + rule + "\n"))
 	noError(t, err)
 	return c

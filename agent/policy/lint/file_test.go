@@ -12,7 +12,7 @@ import (
 
 func mustRead(t *testing.T, text string) *File {
 	t.Helper()
-	file, err := Read([]byte("version: 4\n"+text), effect.FederationLayer, nil)
+	file, err := Read([]byte("version: 1\n"+text), effect.FederationLayer, nil)
 	if err != nil {
 		t.Fatalf("read\n%s\ngot %v", text, err)
 	}
@@ -27,7 +27,7 @@ func TestRead_ReportsLineOfInvalidCondition(t *testing.T) {
 		"context.user == 'a'": effect.ProjectLayer,
 		"size(earlier) > 0":   effect.ProjectLayer,
 	} {
-		text := "version: 4\nrules:\n- {name: a, deny: {tool: a}}\n- name: b\n  deny: {tool: b}\n  when: " + when
+		text := "version: 1\nrules:\n- {name: a, deny: {tool: a}}\n- name: b\n  deny: {tool: b}\n  when: " + when
 		_, err := Read([]byte(text), of, settings.DefaultPolicy())
 		if want := "line 6, column 9: rules[1].when: "; !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("read %q for a %s: got %v, want %q", when, of, err, want)

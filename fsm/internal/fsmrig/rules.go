@@ -33,7 +33,7 @@ const (
 
 // WithRules returns a change that replaces the constitution by one with these rules, in YAML.
 func WithRules(rules string) func(*federation.Document) {
-	return func(d *federation.Document) { d.Constitution = fsmtest.Constitution("version: 4\nrules:\n" + rules) }
+	return func(d *federation.Document) { d.Constitution = fsmtest.Constitution("version: 1\nrules:\n" + rules) }
 }
 
 // WithMemoryRule returns a change that adds a rule for memories in these places, or for all memories.

@@ -48,7 +48,7 @@ func withNotifier(t *testing.T, test func(c *notifierRig)) {
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.UnixMilli(testregion.GenesisMillis)))
 		fed := fsmtest.New(1, 1, func(d *federation.Document) {
-			d.Constitution = fsmtest.Constitution("version: 4\nrules:\n" +
+			d.Constitution = fsmtest.Constitution("version: 1\nrules:\n" +
 				`- {name: refunds, ask: {tool: "refund*"}, by: "team:finance", within: 1h}`)
 		})
 

@@ -189,7 +189,7 @@ func TestDo_RenewsRequestAfterPolicyChange(t *testing.T) {
 	_, first := attempt()
 	check.NoError(t, must(region.Approve(ctx, client.GrantFor(first, time.Now().Add(time.Hour)), operator)).Err())
 
-	const rules = "version: 4\nrules: [{name: owner-only, ask: {tool: Bash}, by: owner}]"
+	const rules = "version: 1\nrules: [{name: owner-only, ask: {tool: Bash}, by: owner}]"
 	layer := must(constitution.ParseLayer([]byte(rules), effect.RegionLayer, nil))
 	change := must(operate.ReplaceRegionRules(must(region.Policy(ctx)), layer))
 	check.NoError(t, must(change.Submit(ctx, region, operator)).Err())

@@ -83,7 +83,7 @@ func TestReadmission_WarnsOfRunningRegionAndMissingVotes(t *testing.T) {
 
 func TestDiffConstitutions_ListsOnlyWhatChanges(t *testing.T) {
 	parse := func(text string) *federation.Document {
-		rules, err := constitution.Parse([]byte("version: 4\n" + text))
+		rules, err := constitution.Parse([]byte("version: 1\n" + text))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,7 +15,7 @@ import (
 
 func TestRegionRules_RejectForgedSignature(t *testing.T) {
 	fed := fsmtest.New(1, 1)
-	layer := check.Must(constitution.ParseLayer([]byte("version: 4\nrules: [{name: own, deny: {tool: x}}]"), effect.RegionLayer, nil))
+	layer := check.Must(constitution.ParseLayer([]byte("version: 1\nrules: [{name: own, deny: {tool: x}}]"), effect.RegionLayer, nil))
 	policy := &client.Policy{
 		Region:         "a",
 		DocumentDigest: fmt.Sprintf("%x", fed.Document.Digest()),

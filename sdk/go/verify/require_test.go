@@ -69,7 +69,7 @@ type refundRegion struct {
 
 func newRefundRegion(t *testing.T, regions int) refundRegion {
 	rules := fsmtest.Constitution(`
-version: 4
+version: 1
 disclose: []
 rules:
   - {name: large, ask: {tool: refund}, when: "args.amount > 100"}

@@ -23,7 +23,7 @@ type Pods struct {
 // NewPods returns a region whose genesis entry has the given time.
 func NewPods(t testing.TB, nowMillis int64) *Pods {
 	t.Helper()
-	rules := fsmtest.Constitution("version: 4\nrules:\n- {name: payments, ask: {tool: [refund, pay]}}").Rules
+	rules := fsmtest.Constitution("version: 1\nrules:\n- {name: payments, ask: {tool: [refund, pay]}}").Rules
 	fed := fsmtest.New(4, 1, fsmtest.Lenient, func(d *federation.Document) { d.Constitution.Rules = rules })
 	p := &Pods{Region: NewAt(t, fed, "a", nowMillis), operator: fed.Operator("a", nowMillis)}
 

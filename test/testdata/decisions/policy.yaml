@@ -1,5 +1,5 @@
 # The policy for calls.json. The tools have the names that they get behind `bizra mcp --name shop`.
-version: 4
+version: 1
 extends: default
 tools:
   mcp__shop__refund: {does: pays}

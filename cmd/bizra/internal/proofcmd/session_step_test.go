@@ -37,7 +37,7 @@ func TestApprovalAdvice(t *testing.T) {
 
 // TestAdviceInFlags_MatchesRegionMessages fails if the state machine rewords a sentence that the command replaces.
 func TestAdviceInFlags_MatchesRegionMessages(t *testing.T) {
-	const policy = "version: 4\nrules: [{name: refunds, ask: {tool: refund}}]\ndisclose: [{tool: export}]"
+	const policy = "version: 1\nrules: [{name: refunds, ask: {tool: refund}}]\ndisclose: [{tool: export}]"
 	region := testregion.New(t, fsmtest.New(1, 1, func(d *federation.Document) {
 		d.Constitution = fsmtest.Constitution(policy)
 	}), "a")

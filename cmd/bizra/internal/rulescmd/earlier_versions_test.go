@@ -17,7 +17,7 @@ import (
 
 func TestRegionRulesIn_RejectsForgedSignature(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1), "a")
-	layer := check.Must(constitution.ParseLayer([]byte("version: 4\nrules: [{name: own, deny: {tool: x}}]"), effect.RegionLayer, nil))
+	layer := check.Must(constitution.ParseLayer([]byte("version: 1\nrules: [{name: own, deny: {tool: x}}]"), effect.RegionLayer, nil))
 	change := check.Must(operate.ReplaceRegionRules(&client.Policy{DocumentDigest: fmt.Sprintf("%x", r.Document().Digest())}, layer))
 	change.Data["region"] = "a"
 	proof := r.Fed.Operator("a", r.Now).Sign(change.Name, change.Data, "")
