@@ -130,6 +130,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		{"b7dd217e5", 6},
 		{"3575abfe1", 7},
 		{"e5267b3af", 8},
+		{"9ab245c28", 9},
 	}
 
 	for i := 1; i < len(history); i++ {
