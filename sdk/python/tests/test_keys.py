@@ -15,7 +15,7 @@ from drivers import ChatModel
 from langchain.agents import create_agent
 from langchain_core.messages import AIMessage
 from langchain_core.tools import BaseTool, InjectedToolCallId, StructuredTool
-from pydantic import AfterValidator, AliasChoices, BaseModel, Field, PrivateAttr, SecretStr, model_validator, v1
+from pydantic import AfterValidator, AliasChoices, BaseModel, Field, SecretStr
 from pydantic_ai.models.function import FunctionModel
 from workstation import federation_document
 
@@ -101,17 +101,12 @@ def optional(amount: float, note: str | None = None) -> str:
     return pay()
 
 
-def listed(amount: float, methods: list[str] = Field(default_factory=lambda: ["card"])) -> str:  # noqa: B008
-    return pay()
-
-
 FLAT = [{"amount": 20}, {"amount": 20.0, "currency": "EUR"}, {"amount": "20"}], {"amount": 20, "currency": "EUR"}
 FORMS = {
     "a plain default": (plain_default, *FLAT),
     "a default in a Field": (field_default, *FLAT),
     "a validator": (converted, [{"amount": 20}, {"amount": 20, "currency": "eur"}], FLAT[1]),
     "None": (optional, [{"amount": 20}, {"amount": 20, "note": None}], {"amount": 20, "note": None}),
-    "a constant list": (listed, [{"amount": 20}, {"amount": 20, "methods": ["card"]}], {"amount": 20, "methods": ["card"]}),
     "nested defaults and aliases": (
         nested,
         [
@@ -153,16 +148,6 @@ def test_langchain_signs_the_defaults_of_a_tool_without_a_schema(paid):
     assert paid == [(paid[0][0], FLAT[1])] * 2
 
 
-def test_langchain_signs_the_defaults_of_pydantic_1(paid):
-    class Payout(v1.BaseModel):
-        amount: float
-        currency: str = "EUR"
-
-    tool = StructuredTool.from_function(lambda **_: pay(), name="payout", description="Pays.", args_schema=Payout)
-    run_langchain(tool, FLAT[0][:2])
-    assert paid == [(paid[0][0], FLAT[1])] * 2
-
-
 class Money(BaseModel, extra="allow"):
     amount: float = Field(alias="total")
 
@@ -173,7 +158,7 @@ def test_an_extra_value_does_not_hide_a_field(paid, run):
         return pay()
 
     run(payout, [{"amount": 20, "money": {"total": 90, "amount": 1}}])
-    assert paid[0][1]["money"] == {"total": 90, "amount (extra)": 1}
+    assert paid[0][1]["money"] == {"total": [90, 1]}
 
 
 @dataclasses.dataclass
@@ -181,22 +166,19 @@ class Voucher:
     code: SecretStr
 
 
-class Account(BaseModel):
-    _iban: str = PrivateAttr("")
+@dataclasses.dataclass
+class Account:
+    iban: dataclasses.InitVar[str]
 
-    @model_validator(mode="wrap")
-    @classmethod
-    def keep_iban(cls, data, handler):
-        account = handler(data)
-        account._iban = data["iban"] if isinstance(data, dict) else data._iban
-        return account
+    def __post_init__(self, iban):
+        self.number = iban
 
 
 HIDDEN = {
     "a secret": (SecretStr, lambda value: value),
     "a secret in a dataclass": (Voucher, lambda value: {"code": value, "stray": 1}),
     "an iterator": (Iterable[str], lambda value: [value]),
-    "a private attribute": (Account, lambda value: {"iban": value}),
+    "an InitVar": (Account, lambda value: {"iban": value}),
 }
 
 

@@ -84,18 +84,13 @@ def as_validated(written: Any, validate: Callable[[], Any]) -> Any:
 
 
 def given_fields(model: Any, written: Any) -> dict[str, Any]:
-    """Returns the fields of a Pydantic model by name, with `as_given` applied to each."""
+    """Returns the fields of a Pydantic model by name. It omits defaults that a function made, which differ in each attempt."""
     fields = {}
     for name, field in type(model).model_fields.items():
-        value = vars(model).get(name)
-        if name in model.__pydantic_fields_set__ or not _is_generated(field, value):
+        if name in model.__pydantic_fields_set__ or not _has_computed_default(field):
             alias = field.validation_alias
-            fields[name] = as_given(value, _member(written, alias if isinstance(alias, str) else name))
-
-    extras = model.__pydantic_extra__ or {}
-    if model.__pydantic_private__ and isinstance(written, dict):  # a validator may have stored any name there
-        extras = {name: written[name] for name in written.keys() - _field_names(model)} | extras
-    return _with_extras(model, fields, as_given(extras, written))
+            fields[name] = as_given(vars(model).get(name), _member(written, alias if isinstance(alias, str) else name))
+    return _with_extras(fields, as_given(model.__pydantic_extra__ or {}, written))
 
 
 def as_given(value: Any, written: Any) -> Any:
@@ -116,26 +111,18 @@ def as_given(value: Any, written: Any) -> Any:
     return written if isinstance(value, Iterator) and written is not None else value
 
 
-def _dataclass_fields(instance: Any, written: Any) -> dict[str, Any]:
-    values = {field.name: getattr(instance, field.name, None) for field in dataclasses.fields(instance)}
+def _dataclass_fields(instance: Any, written: Any) -> object:
+    fields = {field.name: field for field in dataclasses.fields(instance)}
 
-    # A dataclass doesn't know which fields were set, and an unknown name may be the alias of any.
-    if isinstance(written, dict) and written.keys() <= values.keys():
-        for field in dataclasses.fields(instance):
-            if field.name not in written and _is_generated(field, values[field.name]):
-                del values[field.name]
-    return values
+    # A dataclass doesn't know which fields were set. Another name may be the alias of any, or an InitVar.
+    if not isinstance(written, dict) or written.keys() - fields.keys():
+        return content(instance)
+    return {name: getattr(instance, name) for name, field in fields.items() if name in written or not _has_computed_default(field)}
 
 
-def _is_generated(field: object, default: object) -> bool:
-    """Reports whether a field's default may differ in each attempt, as a new UUID or the time does."""
+def _has_computed_default(field: object) -> bool:
     factory = getattr(field, "default_factory", None)
-    if not callable(factory) or isinstance(factory, type):  # such as `list`
-        return False
-
-    # A constant list needs a factory only because it is mutable.
-    may_be_constant = isinstance(default, list | dict | set) and not getattr(field, "default_factory_takes_validated_data", False)
-    return not (may_be_constant and factory() == default)
+    return callable(factory) and not isinstance(factory, type)  # such as `list`
 
 
 def _member(written: Any, name: object) -> Any:
@@ -162,22 +149,15 @@ def fields_of_model(model: Any) -> object:
     """Returns the fields of a Pydantic model under the names that its schema has."""
     if getattr(model, "__pydantic_root_model__", False):
         return model.root
-    return _with_aliases(model, _with_extras(model, dict(vars(model)), model.model_extra or {}))
+    return _with_aliases(model, _with_extras(dict(vars(model)), model.model_extra or {}))
 
 
-def _with_extras(model: Any, fields: dict[str, Any], extras: dict[str, Any]) -> dict[str, Any]:
-    """Adds the values that belong to no field. If a field has an alias, such a value may have its name, and must not hide it."""
-    taken = _field_names(model)
-    for name, value in extras.items():
-        while name in taken or name in fields:
-            name += " (extra)"
-        fields[name] = value
-    return fields
+def _with_extras(fields: dict[str, Any], extras: dict[str, Any]) -> dict[str, Any]:
+    """Adds the values that belong to no field.
 
-
-def _field_names(model: Any) -> set[str]:
-    fields = type(model).model_fields
-    return {*fields, *(field.validation_alias for field in fields.values() if isinstance(field.validation_alias, str))}
+    One may have the name of a field with an alias. The tool can read either, so both are kept, and no rule compares just one.
+    """
+    return fields | {name: [fields[name], value] if name in fields else value for name, value in extras.items()}
 
 
 def _with_aliases(model: Any, fields: dict[str, Any]) -> dict[str, Any]:

@@ -128,22 +128,13 @@ class Govern(AgentMiddleware[Any, Any]):
 def _arguments(tool: Any, written: dict[str, Any]) -> Any:
     """Returns the arguments that a tool gets. Its `tool_call_schema` can't tell, because that lacks aliases and validators."""
     if tool and tool.args_schema is None:  # nothing is validated, and Python adds the defaults
-        return _defaults(tool) | written
+        return {name: schema["default"] for name, schema in tool.args.items() if "default" in schema} | written
 
     def validate() -> Any:
         injected = tool.args_schema.model_fields.keys() - tool.tool_call_schema.model_fields.keys()
         return _without_required(tool.args_schema, frozenset(injected)).model_validate(copy.deepcopy(written))
 
-    # A schema of Pydantic 1 can't be validated here, nor one whose validator reads injected values. Its defaults are
-    # still certain, unless an unknown name is an alias. Those of a JSON schema never reach the tool.
-    arguments = as_validated(written, validate)
-    if arguments is written and tool and not isinstance(tool.args_schema, dict) and written.keys() <= tool.args.keys():
-        return _defaults(tool) | written
-    return arguments
-
-
-def _defaults(tool: Any) -> dict[str, Any]:
-    return {name: schema["default"] for name, schema in tool.args.items() if "default" in schema}
+    return as_validated(written, validate)
 
 
 @functools.lru_cache(maxsize=1000)
