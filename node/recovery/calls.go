@@ -142,7 +142,6 @@ func (a CallAudit) list(
 	a.List.Source = a.Audit.Source
 	a.List.Token = a.Audit.Token
 	a.List.Dir = a.Scratch
-	a.List.ReplayedFrom = report.Resumed
 	return callreport.List(ctx, a.List, func(call *wire.Call) error {
 		call.Attested = len(report.Attested.Cosigners) > 0 // the certificate covers every listed call
 		return a.Visit(call)

@@ -76,16 +76,21 @@ func TestReport_RepeatsAnalysisOfEachListedCall(t *testing.T) {
 	}
 }
 
-func TestReport_RepeatsAnalysisOfExcludedCallThatWasNotReplayed(t *testing.T) {
+func TestReport_DoesNotExcludeByUncheckedAnalysis(t *testing.T) {
 	s := newReportRig(t)
 	s.forge = func(analysis *outcome.Analysis) { analysis.Effects = nil }
 	s.recordCall("forged", "DROP TABLE orders", nil)
 
-	cfg := s.config(wire.CallQuery{Effect: "delete"})
-	cfg.ReplayedFrom = s.region.Machine.Size()
-	calls, coverage := s.list(cfg)
+	calls, coverage := s.list(s.config(wire.CallQuery{Effect: "delete"}))
 	check.Equal(t, len(calls), 0)
 	check.Equal(t, coverage.UnconfirmedCount, 1)
+
+	_, coverage = s.list(s.config(wire.CallQuery{Verdict: "denied"}))
+	check.Equal(t, coverage.UnconfirmedCount, 0)
+
+	s.attachments = nil
+	_, coverage = s.list(s.config(wire.CallQuery{Effect: "delete"}))
+	check.Equal(t, coverage.Unsearched.Unavailable, 1)
 }
 
 func TestReport_SaysWhichRulesItLacksAfterPruning(t *testing.T) {

@@ -35,8 +35,6 @@ type Config struct {
 	// Source and Token supply the attachments; see [audit.NewAttachments].
 	Source audit.Source
 	Token  string
-	// ReplayedFrom is the first entry that this audit has replayed, and whose analysis it has therefore repeated.
-	ReplayedFrom int64
 	// Dir is an empty directory for a temporary file. That has some attachments, so the caller must delete it.
 	Dir string
 
@@ -185,9 +183,7 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 			return err
 		}
 
-		// A false analysis can also keep a call out of the list, so check all that the replay has not.
-		mayMatch := l.mayMatch(row, l.hasClaimedEffects(recorded, reader))
-		if !mayMatch && recorded.Index >= l.ReplayedFrom {
+		if !l.mayMatch(row) {
 			coverage.Excluded++
 			return nil
 		}
@@ -196,18 +192,20 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 		if err != nil {
 			return err
 		}
-		if audit.IsAnalyzed(recorded) {
-			coverage.addDoubt(recorded.Index, analyses.findDoubt(recorded, reader.Document(), attached))
-		}
-		if !mayMatch {
-			coverage.Excluded++
-			return nil
-		}
 
 		read := l.notes.attachmentReader(ctx, row, attached)
 		if inSession, err := l.matchSession(row, read); !inSession || err != nil {
 			return err
 		}
+
+		// A false analysis could keep a call out of the list, so check it before the filter by effect.
+		if audit.IsAnalyzed(recorded) {
+			coverage.addDoubt(recorded.Index, analyses.findDoubt(recorded, reader.Document(), attached))
+		}
+		if !calls.HasEffects(&row.Call, l.Query.Effect) && !l.hasClaimedEffects(recorded, reader) {
+			return l.excludeByAnalysis(row, read)
+		}
+
 		if isListed, err := l.matchAttachments(row, read); !isListed || err != nil {
 			return err
 		}
@@ -239,13 +237,22 @@ func (l *listing) hasClaimedEffects(recorded *entry.Entry, reader *callreader.Re
 	return !isDeclared || (wantsLabel && !isReadable)
 }
 
-// mayMatch applies the filters that need no attachments. Effects that only the sender claims exclude no call.
-func (l *listing) mayMatch(row *calls.Row, hasClaimedEffects bool) bool {
+// mayMatch applies the filters that depend on neither attachments nor the leader's analysis.
+func (l *listing) mayMatch(row *calls.Row) bool {
 	query := l.Query
-	if hasClaimedEffects {
-		query.Effect = ""
-	}
+	query.Effect = ""
 	return calls.Matches(&query, &row.Call) && (l.Select == nil || l.Select(&row.Call))
+}
+
+// excludeByAnalysis counts a call that lacks the wanted effects. If the source withholds its input, nobody can tell.
+func (l *listing) excludeByAnalysis(row *calls.Row, read calls.ReadFunc) error {
+	err := row.ReadAttachments(read)
+	if row.ArgumentsState == wire.ArgumentsUnavailable {
+		l.coverage.Unsearched.Unavailable++
+	} else {
+		l.coverage.Excluded++
+	}
+	return err
 }
 
 // matchSession applies the filter by session or conversation. It counts a call that does not pass.
