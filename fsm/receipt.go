@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"encoding/hex"
 	"strings"
 
@@ -106,8 +105,8 @@ func (r *Receipt) reasonToken() string {
 		return r.Reason
 	}
 
-	name := []byte(strings.TrimPrefix(r.Code.String(), "REJECT_"))
-	return strings.ReplaceAll(string(bytes.ToLower(name)), "_", "-")
+	name := strings.ToLower(strings.TrimPrefix(r.Code.String(), "REJECT_")) //nolint:forbidigo // the names are ASCII
+	return strings.ReplaceAll(name, "_", "-")
 }
 
 // callIDOf returns the ID that an approver signs for a proof, or "" if the proof requests no approval.

@@ -38,7 +38,7 @@ const bundleDocumentsMax = 20
 
 // listBundleDocuments returns the federation documents up to version, oldest first, each with the signatures that made
 // it active (its adoption). With these, an offline verifier can get from the document that it trusts to the current
-// keys. If they are too many or too large, it omits the oldest ones. It returns nil if the ledger still has its first
+// keys. If they exceed the size limit, it omits the oldest ones. It returns nil if the ledger still has its first
 // document.
 func listBundleDocuments(view *View, version int64) (list []entry.Adoption, err error) {
 	size := 0

@@ -73,7 +73,7 @@ var plainDecimal = regexp.MustCompile(`^-?[0-9]{1,40}(\.[0-9]{1,40})?$`)
 // exactDigitsMax is the number of significant digits up to which two decimals never round to the same double.
 const exactDigitsMax = 15
 
-// convertToDouble converts a string or an integer only if the result stands for no other number. CEL would round it,
+// convertToDouble converts a string or an integer only if that loses no digit. CEL would round it,
 // and would misread a string of more than 800 digits by any factor.
 func convertToDouble(args ...ref.Val) ref.Val {
 	if args[0].Type() == types.DoubleType {

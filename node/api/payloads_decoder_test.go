@@ -88,7 +88,7 @@ var fieldExamples = object{
 	"region": "a", "request": someDigest, "resource": object{"type": "gpu", "quantity": 1},
 	"serial": object{"machine": "m", "series": "s", "number": 1}, "spent": object{},
 	"targets": object{"signal": 1, "noise": 0}, "tier": "nano", "tokens": 1, "type": "standard", "whole": true,
-	"conversation": strings.Repeat("0f", 16),
+	"conversation": strings.Repeat("0f", 16), "key": someDigest,
 }
 
 // decoderWords returns the strings in the source of the decoder that could name a field or a choice.

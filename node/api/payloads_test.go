@@ -129,6 +129,7 @@ func transitionData() object {
 		"meta": withDescription(openObject(object{
 			"description": textOrDigest(descriptionBytesMax),
 			"rationale":   textOrDigest(descriptionBytesMax),
+			"key":         ref("AttachmentDigest"),
 		}), "up to 64 fields, which are the sender's own claims (docs/spec/protocol.md)"),
 
 		"effects": withDescription(list(ref("SignedEffect"), effect.Max),

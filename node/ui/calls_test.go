@@ -32,8 +32,8 @@ func TestCallsPage_Filters(t *testing.T) {
 	for _, c := range []struct{ query, class, command string }{
 		{"verdict=denied&since=7d", "is-denied", "bizra log --since 7d --verdict denied -n 100"},
 		{"verdict=held", "is-held", "bizra log --verdict held -n 100"},
-		{"text=terraform+destr", "is-denied", "bizra log --text &#39;terraform* destr*&#39; -n 100"},
-		{"text=verdict:denied+curl", "is-denied", "bizra log --verdict denied --text &#39;curl*&#39; -n 100"},
+		{"text=terraform+destr*", "is-denied", "bizra log --text &#39;terraform destr*&#39; -n 100"},
+		{"text=verdict:denied+curl", "is-denied", "bizra log --verdict denied --text curl -n 100"},
 		{
 			"effect=delete+production&verdict=denied", "is-denied",
 			"bizra log --verdict denied --effect &#39;delete production&#39; -n 100",

@@ -225,36 +225,36 @@ func ParseBundle(data []byte) (*Bundle, error) {
 }
 
 // readAnchorChain reads the root federation's "certificate", the federation "documents" that lead to its keys, and the
-// "anchors": the entries that link it to a descendant's certificate. It records errors in o.
-func readAnchorChain(o *pci.Object) *AnchorChain {
-	c := &AnchorChain{Certificate: []byte(o.Text("certificate", NoteBytesMax))}
-	for _, e := range o.Array("documents", documentsMax) {
-		a := entry.ReadAdoption(o.Element("documents", e))
+// "anchors": the entries that link it to a descendant's certificate. It records errors in object.
+func readAnchorChain(object *pci.Object) *AnchorChain {
+	chain := &AnchorChain{Certificate: []byte(object.Text("certificate", NoteBytesMax))}
+	for _, e := range object.Array("documents", documentsMax) {
+		a := entry.ReadAdoption(object.Element("documents", e))
 		a.IsHeader = true
 		if a.Decision != nil {
 			a.Decision.Digest = federation.DigestOfHeader(a.Document)
 		}
-		c.Documents = append(c.Documents, a)
+		chain.Documents = append(chain.Documents, a)
 
 		// The regions sign the round's value, but not its JSON text.
-		rejectMinusZero(o, e, "round")
+		rejectMinusZero(object, e, "round")
 	}
 
-	if !o.Has("anchors") {
-		return c
+	if !object.Has("anchors") {
+		return chain
 	}
 
-	for _, e := range o.Array("anchors", LevelsMax-1) {
-		anchor := o.Element("anchors", e)
-		c.Anchors = append(c.Anchors, readIncluded(anchor))
+	for _, e := range object.Array("anchors", LevelsMax-1) {
+		anchor := object.Element("anchors", e)
+		chain.Anchors = append(chain.Anchors, readIncluded(anchor))
 		_ = anchor.Done() // the outermost object returns the error
 	}
 
 	// An empty array would be a second encoding of a chain without anchors.
-	if len(c.Anchors) == 0 {
-		o.Failf("field anchors must be omitted if empty")
+	if len(chain.Anchors) == 0 {
+		object.Failf("field anchors must be omitted if empty")
 	}
-	return c
+	return chain
 }
 
 // rejectMinusZero records an error in o if the named field of in is written as -0. It is for fields whose JSON text no

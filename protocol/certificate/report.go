@@ -407,10 +407,8 @@ func (v *bundleVerifier) checkEntry() (string, error) {
 		return "", err
 	}
 
-	if body := v.bundle.Constitution; body != nil {
-		if e.Envelope == nil || e.Envelope.Payload.PolicyHash != fmt.Sprintf("%x", constitution.DigestOf(body)) {
-			return "", errors.New("the constitution in the bundle is not the one that the proof names")
-		}
+	if body := v.bundle.Constitution; body != nil && !namesConstitution(e, body) {
+		return "", errors.New("the constitution in the bundle is not the one that the proof names")
 	}
 
 	v.report.Entry = e
@@ -424,15 +422,23 @@ func (v *bundleVerifier) checkEntry() (string, error) {
 		return summary + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
 	}
 
-	summary += fmt.Sprintf("%s by %s: ", e.Envelope.Payload.Action, e.Envelope.Sender.AgentID)
+	return summary + describeProof(e), nil
+}
+
+func namesConstitution(e *entry.Entry, body []byte) bool {
+	return e.Envelope != nil && e.Envelope.Payload.PolicyHash == fmt.Sprintf("%x", constitution.DigestOf(body))
+}
+
+func describeProof(e *entry.Entry) string {
+	summary := fmt.Sprintf("%s by %s: ", e.Envelope.Payload.Action, e.Envelope.Sender.AgentID)
 	summary += outcome.Status(e.Outcome.Code, e.Outcome.Verdict)
 	if e.Outcome.Code != pci.Success {
-		return summary + fmt.Sprintf(", %v (%s)", e.Outcome.Code, e.Outcome.Reason), nil
+		return summary + fmt.Sprintf(", %v (%s)", e.Outcome.Code, e.Outcome.Reason)
 	}
 	if e.Outcome.Head != "" {
 		summary += fmt.Sprintf(", session %s is %s, head %s", e.Outcome.Session, e.Outcome.State, e.Outcome.Head)
 	}
-	return summary, nil
+	return summary
 }
 
 // checkSignature verifies the sender's signature on the entry's proof, if the entry has one.

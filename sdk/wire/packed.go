@@ -35,7 +35,8 @@ func CanPack(r *outcome.Receipt) bool {
 	hasRuling := r.Ruling != nil || len(r.AuditRules) > 0 || r.Targets != nil
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
 	hasEarlier := r.Retries != 0 || r.Repeats != 0
-	hasMore := hasRuling || hasTrade || hasEarlier || r.ClockTime != 0 || r.Call != ""
+	hasDetails := hasRuling || hasTrade || hasEarlier
+	hasMore := hasDetails || r.ClockTime != 0 || r.Call != ""
 
 	return r.Accepted() && r.Head == r.Digest && !hasMore
 }

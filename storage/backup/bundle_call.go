@@ -19,9 +19,9 @@ import (
 // addCall adds the constitution, the approval and the result of a bundle's call, as far as the backup of size
 // entries has them. A backup has no state with which to prove that a call has no result.
 func (d Dir) addCall(
-	ctx context.Context, b *certificate.Bundle, doc *federation.Document, tiles *audit.Tiles, size int64,
+	ctx context.Context, bundle *certificate.Bundle, doc *federation.Document, tiles *audit.Tiles, size int64,
 ) error {
-	recorded, err := audit.ParseEntry(b.Entry.Data)
+	recorded, err := audit.ParseEntry(bundle.Entry.Data)
 	if err != nil {
 		return err
 	}
@@ -31,11 +31,11 @@ func (d Dir) addCall(
 	}
 
 	if recorded.IsCall() {
-		b.EnsureDocument(doc)
-		b.AddConstitution(recorded, d.findPolicy(ctx, doc, recorded.Envelope.Payload.PolicyHash))
+		bundle.EnsureDocument(doc)
+		bundle.AddConstitution(recorded, d.findPolicy(ctx, doc, recorded.Envelope.Payload.PolicyHash))
 	}
 	if grant := recorded.Grant(); grant != 0 && grant >= start.First {
-		if b.Approval, err = includeWithProof(tiles, grant); err != nil {
+		if bundle.Approval, err = includeWithProof(tiles, grant); err != nil {
 			return err
 		}
 	}
@@ -45,7 +45,7 @@ func (d Dir) addCall(
 
 	end, found, err := findCallEnd(tiles, recorded, size)
 	if found {
-		b.Result, err = includeWithProof(tiles, end)
+		bundle.Result, err = includeWithProof(tiles, end)
 	}
 	return err
 }

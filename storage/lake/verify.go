@@ -106,7 +106,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	return r, cmp.Or(found, checker.otherFormat)
 }
 
-// load loads the table, and requires the columns of this release only if it has its format.
+// load loads the table. It checks the columns only if the table has the format version of this release.
 func (v *verifier) load(ctx context.Context, name table.Name) (err error) {
 	if v.table, err = v.Lake.LoadAny(ctx, name); err != nil {
 		return err

@@ -168,7 +168,7 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		cfg.Source = source
 	}
 
-	if opts.listsCalls() {
+	if opts.listsCalls() || cmd.Flags().Changed("text") { // an empty --text is an error
 		return opts.listCalls(cmd, cfg)
 	}
 

@@ -72,7 +72,8 @@ func (all conversations) String() string {
 		}
 
 		one := all[name]
-		lines = append(lines, fmt.Sprintf("  %q: %s by %q", name, format.Count(one.count, "call", "calls"), one.agentID))
+		count := format.Count(one.count, "call", "calls")
+		lines = append(lines, fmt.Sprintf("  %q: %s by %q", name, count, one.agentID))
 		lines = slices.Concat(lines, one.contexts.lines, one.calls.lines)
 		if one.contexts.hasMore || one.calls.hasMore {
 			lines = append(lines, "    and more: see `bizra log --session NAME`")
