@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 // backend adapts a [Node] to [api.Backend]. It translates the errors of the node's parts with [toAPIError].
@@ -124,6 +125,13 @@ func toAPIError(err error) error {
 		errors.Is(err, fsm.ErrNoState), errors.Is(err, readindex.ErrNoLeader), errors.Is(err, voters.ErrRemoved),
 		errors.Is(err, readindex.ErrLedgerDiffers):
 		return &api.UnavailableError{Reason: err.Error(), Err: err}
+	case errors.Is(err, backup.ErrArchiveDamaged):
+		return &api.UnavailableError{
+			Reason:     "this voter cannot read the attachments, because a file in its archive is damaged",
+			ReadAdvice: "Run `bizra status` on this voter to see which file it is, and how to repair it.",
+			Type:       wire.TypeAttachmentsDamaged,
+			Err:        err,
+		}
 	case errors.Is(err, attachmentstore.ErrDamaged):
 		return &api.UnavailableError{
 			Reason:     "this voter cannot read the attachments, because a file on its disk is damaged",

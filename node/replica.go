@@ -81,6 +81,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 	}
 
 	cfg.VerifyState = n.state.verifyIncoming
+	cfg.FindDamage = n.state.findDamage
 	cfg.LosesEntries = n.state.losesEntries
 	cfg.SetAside = func(dir string) error { return n.stores.setAside(n.dataDir.Identity.Region, dir) }
 	cfg.QueryPeer = n.checks.client.Peer

@@ -190,6 +190,10 @@ func (p *pruning) measureDataDir(ready bool, startedAt time.Time) time.Duration 
 func (p *pruning) addToStatus(status *wire.Status) {
 	progress := p.pruner.Progress()
 	status.Retention = progress.RetentionStatus
+	if fault := p.state.archive.Fault(); fault != nil && status.Retention.ArchiveFault == "" {
+		status.Retention.ArchiveFault = fmt.Sprintf("%v: restore the file from another copy, or run "+
+			"`bizra ledger backup --all --out %s`", fault, format.Shell(p.cfg.Archive))
+	}
 	status.SetAside = p.pruner.Aside.List()
 	for i := range status.Voters {
 		if status.Voters[i].PeerID == status.PeerID {
@@ -308,15 +312,27 @@ func (p *pruning) archivedUpTo(ctx context.Context, from, to int64) (int64, erro
 	return p.state.archive.Covers(ctx, p.state, attachments, from, to)
 }
 
-// findArchive returns the index of the archive's first entry, or an error if the archive is not mounted. It implements
-// [retention.Ledger.FindArchive].
+// findArchive returns the index of the archive's first entry, or an error if the archive is not mounted. It also
+// notices when a damaged archive has been repaired. It implements [retention.Ledger.FindArchive].
 func (p *pruning) findArchive(ctx context.Context) (first int64, err error) {
 	if p.cfg.archiveDir() == "" {
 		return 0, nil
 	}
 
 	start, err := p.state.archive.Start(ctx)
-	return start.First, err
+	if err != nil || p.state.archive.Fault() == nil {
+		return start.First, err
+	}
+
+	// The round itself reports a state that cannot be read.
+	_ = fsm.WithView(p.state, func(v *fsm.View) error {
+		erasures, err := v.Memories().Erasures(0)
+		if err == nil {
+			p.state.archive.Recheck(v.Ledger(), erasures)
+		}
+		return err
+	})
+	return start.First, nil
 }
 
 // exportedUpTo returns the end of the entries in [from, to) whose calls have been exported, or to if nothing exports

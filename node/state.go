@@ -3,8 +3,10 @@ package node
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/consensus/readindex"
@@ -174,20 +176,37 @@ func (s *state) Erasures(from int64) ([]entry.Erasure, error) {
 // verifyIncoming verifies a state that another voter has sent, before it is installed, and returns its applied index.
 // It remembers the state's first entry for [state.losesEntries].
 func (s *state) verifyIncoming(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error) {
-	st, err := s.node.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: s.node.log})
-	if err != nil {
-		return 0, err
+	applied, first, err := s.verifyCopy(ctx, dir, progress)
+	if err == nil {
+		s.incomingFirstIndex.Store(first)
 	}
+	return applied, err
+}
+
+// findDamage implements [region.Config.FindDamage].
+func (s *state) findDamage(ctx context.Context, dir string) error {
+	_, _, err := s.verifyCopy(ctx, dir, func(string, int64, int64) {})
+	if ctx.Err() != nil || (isTransient(err) && !errors.Is(err, syscall.EIO)) {
+		return nil
+	}
+	return err
+}
+
+// verifyCopy verifies a copy of a voter's state, and returns its applied index and its first entry.
+func (s *state) verifyCopy(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, first int64, _ error) {
+	// A store logs damage as a fault of this node's disk, but the copy may come from another voter.
+	st, err := s.node.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return 0, 0, err
+	}
+
 	cfg := s.machineConfig()
 	cfg.Observer = nil
 	applied, err = fsm.CheckApplied(ctx, st, cfg, progress)
-	if err != nil {
-		return 0, errors.Join(err, st.Close())
+	if err == nil {
+		first, err = ledger.View{Reader: st}.First()
 	}
-
-	first, err := ledger.View{Reader: st}.First()
-	s.incomingFirstIndex.Store(first)
-	return applied, errors.Join(err, st.Close())
+	return applied, first, errors.Join(err, st.Close())
 }
 
 // losesEntries reports whether old has entries that the last verified state lacks, because its sender has pruned them.

@@ -2,7 +2,6 @@ package attachmentstore
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -10,8 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-
-	"github.com/bizra/bizra/protocol/entry"
 )
 
 const (
@@ -78,12 +75,11 @@ func (s *Store) OpenCopied(path string) (io.ReadCloser, error) {
 
 	content := make([]byte, 0, seg.size)
 	err := s.scanSegment(seg, func(_ int64, rec *parsedRecord) (isDamaged bool) {
-		if !rec.isIntact() {
-			isDamaged = !s.isErased(rec)
-			clear(rec.body) // an erasure may be half done
+		if s.isErased(rec) {
+			clear(rec.body) // the erasure may be half done, or the file an older copy
 		}
 		content = append(content, rec.encoded...)
-		return isDamaged
+		return s.isWrong(0, rec)
 	})
 	if err != nil {
 		return nil, err
@@ -192,7 +188,7 @@ func (s *Store) copyFileBefore(path string, index int64, isSigned SignedFunc) er
 	}
 
 	end := forEachRecord(content, collect)
-	behindDamage, _, err := salvageRecords(content[end:], isSigned)
+	behindDamage, err := salvageRecords(content[end:], isSigned)
 	if err != nil {
 		return err
 	}
@@ -210,29 +206,6 @@ func Files(dir string) (names []string, err error) {
 		}
 	}
 	return names, err
-}
-
-// InspectedRecord is a record that [Inspect] has found.
-type InspectedRecord struct {
-	Entry  int64
-	Sum    [sha256.Size]byte
-	Intact bool // the attachment is neither overwritten nor damaged
-	Erased bool // one of the erasures covers it
-}
-
-// Inspect returns a function that lists the records in a segment file, up to the first one with a damaged header, and
-// says whether one of the ledger's erasures covers each. It changes nothing, and serves to check backups.
-func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, error) {
-	erased := entry.NewErasureSet(erasures)
-	return func(path string) (found []InspectedRecord, err error) {
-		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file
-		forEachRecord(b, func(_ int, rec *parsedRecord) {
-			found = append(found, InspectedRecord{
-				Entry: rec.entry, Sum: rec.digest, Intact: rec.isIntact(), Erased: rec.isCoveredBy(erased),
-			})
-		})
-		return found, err
-	}
 }
 
 // Add durably appends a block of encoded records, except those that the store already has and those that were erased.

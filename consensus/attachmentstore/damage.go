@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/hashicorp/raft"
@@ -47,7 +48,7 @@ func (s *Store) Damage() error {
 
 // publishDamage updates the result of [Store.Damage]. The caller must hold mu.
 func (s *Store) publishDamage() {
-	var damage error
+	damage := s.manifestDamage
 	for _, seg := range s.segments {
 		damage = cmp.Or(damage, seg.damage)
 	}
@@ -126,14 +127,20 @@ func (s *Store) scanSegment(seg *segment, visit recordVisitor) error {
 	})
 }
 
-// verifySegments reads all segments of a store that is not in use. It marks exactly those as damaged that have a record
-// which is neither intact nor erased, and returns the error of the first.
-func (s *Store) verifySegments() error {
-	isLost := func(_ int64, rec *parsedRecord) bool { return !rec.isIntact() && !s.isErased(rec) }
+// isWrong reports whether a record has lost its text, or still has one that is erased, as in an older copy of its file.
+func (s *Store) isWrong(_ int64, rec *parsedRecord) bool {
+	if s.isErased(rec) {
+		return !rec.isZeroed()
+	}
+	return !rec.isIntact()
+}
 
+// verifySegments reads all segments of a store that is not in use. It marks exactly those as damaged that have a record
+// for which isDamaged is true, and returns the error of the first.
+func (s *Store) verifySegments(isDamaged recordVisitor) error {
 	for _, seg := range s.segments {
 		s.setDamage(seg, nil)
-		if err := ignoreDamage(s.scanSegment(seg, isLost)); err != nil {
+		if err := ignoreDamage(s.scanSegment(seg, isDamaged)); err != nil {
 			return err
 		}
 	}
@@ -143,16 +150,8 @@ func (s *Store) verifySegments() error {
 // RecheckDamaged reads the damaged segments again, and clears the mark of those that have lost nothing. That happens
 // if an erasure has overwritten the damaged text, or if a read error was temporary. Call [Store.Forbid] first.
 func (s *Store) RecheckDamaged() {
-	// A file that was replaced with an older copy may have texts that are erased.
-	isWrong := func(_ int64, rec *parsedRecord) bool {
-		if s.isErased(rec) {
-			return !rec.isZeroed()
-		}
-		return !rec.isIntact()
-	}
-
 	for _, listed := range s.listSegments() {
-		if listed.damage == nil || s.scanSegment(&listed, isWrong) != nil {
+		if listed.damage == nil || s.scanSegment(&listed, s.isWrong) != nil {
 			continue
 		}
 
@@ -185,23 +184,19 @@ func (l *Log) Verify(erasures []entry.Erasure) (staged map[[32]byte]bool, err er
 
 // verifyStore makes the checks of [Open] without changing a file, and then reads every segment.
 func verifyStore(dir string, erasures []entry.Erasure) error {
-	store, err := load(dir)
+	store, err := ReadStopped(dir, erasures)
 	if err != nil {
 		return err
 	}
-	if err := store.checkManifest(); err != nil {
+	cursor, err := store.readErasureCursor()
+	if err != nil {
 		return err
 	}
 
-	for _, seg := range store.segments {
-		if seg.finalized {
-			continue
-		}
-		if err := store.measureOpenSegment(seg); err != nil {
-			return err
-		}
-	}
-
-	store.Forbid(erasures)
-	return store.verifySegments()
+	// The voter completes the later erasures when it starts.
+	isPending := func(e entry.Erasure) bool { return e.Index > cursor }
+	completed := entry.NewErasureSet(slices.DeleteFunc(slices.Clone(erasures), isPending))
+	return store.verifySegments(func(offset int64, rec *parsedRecord) bool {
+		return store.isWrong(offset, rec) && (!store.isErased(rec) || rec.isCoveredBy(completed))
+	})
 }

@@ -27,7 +27,9 @@ func (s *Store) IsForbidden(index int64, sum [32]byte) bool {
 
 // isErased reports whether one of the ledger's erasures covers a record. Only that tells an erased body from a damaged
 // one. Call it after reading the record, because an erasure is forbidden before it overwrites anything.
-func (s *Store) isErased(rec *parsedRecord) bool { return rec.isCoveredBy(s.erased.Load()) }
+func (s *Store) isErased(rec *parsedRecord) bool {
+	return rec.isCoveredBy(s.erased.Load()) || (s.assumesErased && rec.isZeroed())
+}
 
 // withoutErased returns a block of encoded records without those that the ledger has erased; see [Store.Forbid].
 func (s *Store) withoutErased(block []byte) []byte {

@@ -141,3 +141,18 @@ func TestErase_CoversOnlyEarlierProofs(t *testing.T) {
 	checkTexts(t, log.Attachments, 7, input.Text)
 	checkTexts(t, log.Attachments, 8, "a later reason")
 }
+
+// A lost write, or a file that was restored, leaves an erased text intact.
+func TestReadRange_OmitsErasedTextThatIsIntact(t *testing.T) {
+	store := openStore(t, t.TempDir())
+	record := attachmentstore.Record{Entry: 1, Session: "s"}
+	record.Attachment.Text = "secret"
+	if _, err := store.Append(attachmentstore.AppendRecord(nil, &record)); err != nil {
+		t.Fatal(err)
+	}
+
+	store.Forbid([]entry.Erasure{{Index: 2, Session: "s"}})
+	if records, _, err := store.ReadRange(0, 1, 1<<20); len(records) > 0 || err != nil {
+		t.Errorf("read %v, %v, want nothing", records, err)
+	}
+}

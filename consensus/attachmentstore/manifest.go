@@ -34,8 +34,13 @@ func (s *Store) writeManifest() error {
 
 	manifest := map[uint32]manifestEntry{}
 	for _, seg := range s.segments {
-		manifest[seg.number] = manifestEntry{
-			SyncedSize: seg.syncedSize, First: seg.first, Last: seg.last, Damaged: seg.damage != nil,
+		switch {
+		case !s.isBackup:
+			manifest[seg.number] = manifestEntry{
+				SyncedSize: seg.syncedSize, First: seg.first, Last: seg.last, Damaged: seg.damage != nil,
+			}
+		case seg.finalized:
+			manifest[seg.number] = manifestEntry{SyncedSize: seg.size, First: seg.first, Last: seg.last}
 		}
 	}
 

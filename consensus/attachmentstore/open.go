@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // Open opens a voter's store, or creates it. It completes what a crash has interrupted.
@@ -31,26 +33,41 @@ func Open(dir string) (*Store, error) {
 	return store, nil
 }
 
-// OpenBackup opens the store of a backup, which must be usable with missing files. It has no manifest, because the
-// backup counts the records of each file itself. If the directory does not exist, the first append creates it.
-func OpenBackup(dir string) (*Store, error) {
+// ReadStopped returns the store of a voter that is not running, for [Store.ReadRange]. It makes the checks of [Open],
+// but changes no file. erasures must list every erasure in the voter's ledger.
+func ReadStopped(dir string, erasures []entry.Erasure) (*Store, error) {
 	store, err := load(dir)
-	if err == nil {
-		err = store.recoverFromCrash()
-	}
 	if err != nil {
-		return nil, fmt.Errorf("open attachments: %w", err)
+		return nil, err
 	}
+	if err := store.checkManifest(); err != nil {
+		return nil, err
+	}
+
+	for _, seg := range store.segments {
+		if seg.finalized {
+			continue
+		}
+		if err := store.measureOpenSegment(seg); err != nil {
+			return nil, err
+		}
+	}
+
+	store.Forbid(erasures)
 	return store, nil
 }
 
-// load returns a store with the segment files that are in a directory. It checks and changes nothing.
-func load(dir string) (*Store, error) {
+func newStore(dir string) *Store {
 	store := &Store{dir: dir, OnDamage: func(error) {}}
 	store.Forbid(nil) // no erasures are known yet
 	store.index.spans = map[int64][]span{}
 	store.index.indexedBytes = map[uint32]int64{}
+	return store
+}
 
+// load returns a store with the segment files that are in a directory. It checks and changes nothing.
+func load(dir string) (*Store, error) {
+	store := newStore(dir)
 	files, err := readDir(dir)
 	if err != nil {
 		return nil, err
@@ -63,6 +80,9 @@ func load(dir string) (*Store, error) {
 		}
 
 		info, err := os.Stat(store.path(seg))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // the writer of a backup has renamed it
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -71,7 +91,7 @@ func load(dir string) (*Store, error) {
 		store.lastNumber = max(store.lastNumber, seg.number)
 	}
 
-	slices.SortFunc(store.segments, func(a, b *segment) int { return int(a.number) - int(b.number) })
+	slices.SortFunc(store.segments, compareNumbers)
 	return store, nil
 }
 

@@ -136,6 +136,13 @@ func (s *Store) replaceSegment(seg *segment, kept []byte) error {
 	if _, err := s.Append(kept); err != nil {
 		return err
 	}
+
+	// The readers of a backup see only finalized segments.
+	if s.isBackup {
+		if err := s.Close(); err != nil {
+			return err
+		}
+	}
 	return s.removeSegment(seg)
 }
 

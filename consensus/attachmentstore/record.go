@@ -146,3 +146,11 @@ func (rec *parsedRecord) toRecord() Record {
 	}
 	return Record{Entry: rec.entry, Session: string(rec.session), Agent: string(rec.agent), Attachment: content}
 }
+
+// EncodeLossMarkers returns a block with the [attachment.LossMarker] for each of these ledger entries.
+func EncodeLossMarkers(entries []int64) (block []byte) {
+	for _, index := range entries {
+		block = AppendRecord(block, &Record{Entry: index, Attachment: attachment.LossMarker()})
+	}
+	return block
+}

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// SignedFunc reports whether the proof of the ledger entry with an index has the digest of an attachment.
+// SignedFunc is [entry.Entry.AdmitsAttachment] for the ledger entry with an index.
 type SignedFunc func(index int64, digest [32]byte) (bool, error)
 
 // Repair makes the damaged store of a stopped voter usable again, and gives up what is lost; see [Store.Salvage].
@@ -22,7 +22,7 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 	}
 
 	store.Forbid(erasures)
-	if err := ignoreDamage(store.verifySegments()); err != nil {
+	if err := ignoreDamage(store.verifySegments(store.isWrong)); err != nil {
 		return fmt.Errorf("repair attachments: %w", err)
 	}
 
@@ -40,51 +40,66 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 	return errors.Join(err, store.Sync(), store.Close())
 }
 
+// Rebuild reads all files of a backup, salvages the damaged ones, and writes a new manifest. Call [Store.Forbid] first.
+// It returns the same as [Store.Salvage].
+func (s *Store) Rebuild(isSigned SignedFunc) (removed []string, err error) {
+	isLost := func(_ int64, rec *parsedRecord) bool { return !rec.isIntact() && !s.isErased(rec) }
+	if err := ignoreDamage(s.verifySegments(isLost)); err != nil {
+		return nil, err
+	}
+
+	s.hasManifest = true
+	s.isManifestStale = true
+	s.manifestDamage = nil
+	s.publishDamage()
+	if removed, err = s.Salvage(isSigned); err != nil {
+		return nil, err
+	}
+	return removed, s.Sync()
+}
+
 // Salvage moves the intact records of each segment that is known to be damaged to a new one, and removes the damaged
-// segment. That includes the records behind a damaged header. It returns how many records of each removed file were
-// intact or erased, by its name. Do not use the store concurrently.
-func (s *Store) Salvage(isSigned SignedFunc) (accounted map[string]int64, err error) {
+// segment. That includes the records behind a damaged header. It returns the paths of the removed files. Do not use the
+// store concurrently.
+func (s *Store) Salvage(isSigned SignedFunc) (removed []string, err error) {
 	if err := s.Close(); err != nil { // the active segment may be a damaged one
 		return nil, err
 	}
 
-	accounted = map[string]int64{}
 	for _, listed := range s.listSegments() {
 		if listed.damage == nil {
 			continue
 		}
-
-		accounted[listed.name()], err = s.salvageSegment(s.findSegment(listed.number), isSigned)
-		if err != nil {
+		if err := s.salvageSegment(s.findSegment(listed.number), isSigned); err != nil {
 			return nil, fmt.Errorf("salvage attachment file %s: %w", s.path(&listed), err)
 		}
+		removed = append(removed, s.path(&listed))
 	}
-	return accounted, nil
+	return removed, nil
 }
 
-// salvageSegment replaces a damaged segment, and returns how many of its records were intact or erased.
-func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) (accounted int64, err error) {
+func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) error {
 	content, err := os.ReadFile(s.path(seg))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return 0, fmt.Errorf("%w: replace the file with a copy that skips bad sectors, or delete it", err)
+		return fmt.Errorf("%w: replace the file with a copy that skips bad sectors, or delete it", err)
 	}
 
-	intact, accounted, err := salvageRecords(content, isSigned)
+	intact, err := salvageRecords(content, isSigned)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	return accounted, s.replaceSegment(seg, intact)
+	return s.replaceSegment(seg, intact)
 }
 
-// salvageRecords returns the intact records in the content of a damaged file, and how many were intact or erased.
-func salvageRecords(content []byte, isSigned SignedFunc) (intact []byte, accounted int64, err error) {
+// salvageRecords returns the intact records in the content of a damaged file.
+func salvageRecords(content []byte, isSigned SignedFunc) (intact []byte, err error) {
 	for len(content) > 0 {
 		rec, isGenuine := parseRecord(content)
 
 		// An agent chooses its texts, so what looks like a record may be a part of one. Only the ledger can tell.
 		if isGenuine {
 			if isGenuine, err = isSigned(rec.entry, rec.digest); err != nil {
-				return nil, 0, err
+				return nil, err
 			}
 		}
 
@@ -97,8 +112,7 @@ func salvageRecords(content []byte, isSigned SignedFunc) (intact []byte, account
 		if !rec.isZeroed() {
 			intact = append(intact, rec.encoded...)
 		}
-		accounted++
 		content = content[rec.size:]
 	}
-	return intact, accounted, nil
+	return intact, nil
 }

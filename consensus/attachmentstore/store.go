@@ -13,6 +13,7 @@
 package attachmentstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -41,11 +42,15 @@ type Store struct {
 	// other use.
 	OnDamage func(error)
 
-	dir         string
-	hasManifest bool // false for staged attachments, which the Raft log lists, and for backups
-	index       index
-	erased      atomic.Pointer[entry.ErasureSet]
-	damage      atomic.Pointer[error] // see Damage
+	dir            string
+	hasManifest    bool  // false for staged attachments, which the Raft log lists, and for a store that is only read
+	isBackup       bool  // see backup.go
+	manifestDamage error // of a backup
+	assumesErased  bool  // see AssumeErased
+
+	index  index
+	erased atomic.Pointer[entry.ErasureSet]
+	damage atomic.Pointer[error] // see Damage
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
 	eraseMu sync.Mutex   // held during an erasure
@@ -120,10 +125,13 @@ func (s *Store) finalizeSegment(seg *segment) error {
 		s.setDamage(seg, newDamageError(s.dir, seg.name()))
 		return nil
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = durable.SyncDirs(s.dir)
 	}
-	return durable.SyncDirs(s.dir)
+	if err == nil && s.isBackup {
+		err = s.writeManifest()
+	}
+	return err
 }
 
 // Location is the position of a block of records in a store.
@@ -161,7 +169,7 @@ func (s *Store) syncLocked() error {
 
 	if seg := s.activeSegment(); seg != nil && seg.syncedSize < seg.size {
 		seg.syncedSize = seg.size
-		s.isManifestStale = true
+		s.isManifestStale = s.isManifestStale || !s.isBackup
 	}
 	if !s.isManifestStale {
 		return nil
@@ -348,8 +356,13 @@ func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next i
 			if rec.entry < from || rec.entry >= next {
 				return false
 			}
+
+			// A lost write or a restored file can leave an erased text intact.
+			if s.isErased(rec) {
+				return false
+			}
 			if !rec.isIntact() {
-				return !s.isErased(rec)
+				return true
 			}
 
 			records = append(records, rec.toRecord())
@@ -364,6 +377,20 @@ func (s *Store) ReadRange(first, last, bytesMax int64) (records []Record, next i
 	// The last group may have exceeded bytesMax.
 	records, next = sortAndLimit(records, max(next, first), bytesMax)
 	return records, next, nil
+}
+
+// sortAndLimit sorts records by ledger entry, and truncates them after the entry with which their texts reach bytesMax.
+// It always keeps the first entry, and never splits one. All records must be of entries before end. next is the first
+// entry that was dropped, or end.
+func sortAndLimit(records []Record, end, bytesMax int64) (_ []Record, next int64) {
+	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
+	for i := range records {
+		if i > 0 && bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
+			return records[:i], records[i].Entry
+		}
+		bytesMax -= int64(len(records[i].Attachment.Text))
+	}
+	return records, end
 }
 
 // Missing returns those of the encoded records in block that the store lacks, without duplicates. It omits erased and

@@ -41,9 +41,9 @@ func (r *Region) checkReceivedAttachments(dir string) error {
 	return attachmentstore.CheckReceived(dir, entries)
 }
 
-// transferIfAttachmentsDamaged transfers leadership to an intact voter if another one needs a snapshot, and this leader
+// transferIfDamaged transfers leadership to an intact voter if another one needs a snapshot, and this leader
 // cannot send a complete one. All transfers for the sake of a disk share one attempt per diskTransferInterval.
-func (r *Region) transferIfAttachmentsDamaged(ctx context.Context) {
+func (r *Region) transferIfDamaged(ctx context.Context) {
 	if time.Since(r.diskSpace.transferTriedAt) < diskTransferInterval || !r.isSnapshotIncomplete.Swap(false) {
 		return
 	}
@@ -54,11 +54,11 @@ func (r *Region) transferIfAttachmentsDamaged(ctx context.Context) {
 		if r.Acknowledged(id)+maxAppendEntries < r.replica.appliedIndex.Load() {
 			continue
 		}
-		if peer, err := r.queryPeer(ctx, id, diskQueryTimeout); err != nil || peer.DiskLow || peer.AttachmentsDamaged {
+		if peer, err := r.queryPeer(ctx, id, diskQueryTimeout); err != nil || peer.DiskLow || peer.IsDamaged {
 			continue
 		}
 
-		r.cfg.Logger.Warn("a voter needs attachments that are damaged here: transferring leadership",
+		r.cfg.Logger.Warn("a voter needs data that is damaged here: transferring leadership",
 			"peer", string(id))
 		err := r.LeadershipTransfer(ctx, id)
 		if err == nil {

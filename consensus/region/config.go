@@ -23,6 +23,8 @@ type Config struct {
 	// VerifyState verifies a state that was received from another voter, and returns its applied index. The node keeps
 	// voting during the verification.
 	VerifyState func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
+	// FindDamage verifies a copy of this voter's own state. It returns an error only if it finds damage. It may be nil.
+	FindDamage func(ctx context.Context, dir string) error
 	// LosesEntries is called before a verified state replaces this voter's, and reports whether the replacement would
 	// lose ledger entries. If so, SetAside receives a copy of the old state, and must move it elsewhere. Both may be
 	// nil.
@@ -102,8 +104,7 @@ type Peer struct {
 	ClockMillis int64         // Unix time
 	DiskLow     bool          // it has too little disk space to lead
 	WriteTime   time.Duration // see [ReplicaStatus]
-
-	AttachmentsDamaged bool // it has found that it has lost attachments
+	IsDamaged   bool          // it has found that it cannot send a complete snapshot
 }
 
 // Hooks report events to the rest of the node. They must not block.

@@ -109,7 +109,7 @@ func (r *Region) runLeaderLoop(ctx context.Context) {
 			sealGapEnd = r.sealIfDue(ctx)
 			r.transferIfDiskLow(ctx)
 			r.transferIfDiskSlow(ctx)
-			r.transferIfAttachmentsDamaged(ctx)
+			r.transferIfDamaged(ctx)
 		}
 
 		// A single voter with nothing to seal waits for the next command instead of the ticker. A ticker that nobody

@@ -307,6 +307,15 @@ func (r *Recovery) PrepareAttachments(
 	return errors.Join(err, store.Close())
 }
 
+// MarkLost records that the inputs of these ledger entries are lost. Call [Recovery.PrepareAttachments] first.
+func (r *Recovery) MarkLost(entries []int64) error {
+	store, err := attachmentstore.Open(r.attachmentsDir())
+	if err != nil {
+		return err
+	}
+	return errors.Join(store.Add(attachmentstore.EncodeLossMarkers(entries)), store.Close())
+}
+
 // Install completes a recovery. It installs the new state, whose store must be closed, like a received snapshot whose
 // Raft configuration lists only this node. applied is the index of the new state's last command. On a voter, the region
 // is recovered as soon as the swap marker, the file snapshots/swap, exists; after a crash, the next start completes the

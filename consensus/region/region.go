@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -58,8 +59,10 @@ type Region struct {
 	blockedWrites        atomic.Pointer[blockedWrites] // set while a leadership transfer makes Raft reject writes
 	lastEntry            atomic.Pointer[LogPosition]   // the last entry of the log; nil until it is known
 	headStart            atomic.Pointer[headStart]     // nil once there is a leader; see supportsCandidate
+	stateDamage          atomic.Pointer[string]
 	startCalled          atomic.Bool
-	isSnapshotIncomplete atomic.Bool   // the last snapshot for another voter omits attachments
+	isSnapshotIncomplete atomic.Bool   // the last snapshot for another voter omits attachments, or the state
+	isStateSuspect       atomic.Bool   // see state_damage.go
 	isEarlyCandidate     atomic.Bool   // this voter starts the region's first election
 	lastGoodClock        atomic.Value  // clockSample of the last successful clock comparison
 	clockJumpCh          chan struct{} // wakes the leader when its wall clock has jumped
@@ -128,7 +131,7 @@ func New(cfg Config) (*Region, error) {
 		syncAttachments:  func() error { return region.attachmentLog.Attachments.Sync() },
 	}
 
-	region.snapshots.copyState = region.replica.copyState
+	region.snapshots.copyState = region.copyIntactState
 	return region, nil
 }
 
@@ -261,6 +264,7 @@ func (r *Region) startRaft() error {
 		AppendedAfter:     r.logs.appends.appendedAfter,
 		AwaitDurable:      r.logs.awaitDurable,
 		ReceiveSnapshot:   r.snapshots.receive,
+		OnSnapshotFailed:  r.suspectState,
 		Progress:          &r.progress,
 		Logger:            r.cfg.Logger,
 		OnRejected:        r.cfg.Hooks.RPCRefused,
@@ -519,13 +523,16 @@ func (r *Region) takeSnapshot() error {
 	start := time.Now()
 	totalBytes := r.logs.sizes.totalBytes()
 	err := r.raft.Load().Snapshot().Error()
-	r.cfg.Hooks.Snapshot(time.Since(start), err)
 
+	// After a change of members, Raft takes none until a command follows. It has no error value for that.
+	isPremature := err != nil && strings.Contains(err.Error(), "wait until the configuration entry")
+	if isPremature || errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		return nil
+	}
+
+	r.cfg.Hooks.Snapshot(time.Since(start), err)
 	if err == nil {
 		r.logBytesAtSnapshot.Store(totalBytes)
-	}
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
-		return nil
 	}
 	return err
 }

@@ -181,7 +181,7 @@ func (r *snapshotReceiver) storeAndVerify(ctx context.Context, body io.Reader) e
 		r.logProgressIfDue()
 	})
 	if err != nil {
-		return fmt.Errorf("verify snapshot: %w", err)
+		return fmt.Errorf("%w: %w", errSnapshotInvalid, err)
 	}
 
 	// The stream's header claims a minimum applied index. A state that is older would stop this voter once it is

@@ -106,7 +106,7 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 	if f.packer.file == nil {
 		file, err := f.packer.open(f.path)
 		if err != nil {
-			return 0, fmt.Errorf("open snapshot file: %w", err)
+			return 0, fmt.Errorf("%w: %w", errSnapshotUnreadable, err)
 		}
 		f.packer.file = file
 	}
@@ -117,7 +117,7 @@ func (f *packedFile) Read(b []byte) (n int, err error) {
 	case errors.Is(err, io.EOF):
 		return n, fmt.Errorf("snapshot file %s shrank by %d bytes", f.path, f.remaining)
 	case err != nil:
-		return n, fmt.Errorf("read snapshot file: %w", err)
+		return n, fmt.Errorf("%w: %w", errSnapshotUnreadable, err)
 	case f.remaining == 0:
 		return n, f.packer.Close()
 	default:

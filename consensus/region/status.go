@@ -26,7 +26,8 @@ type ReplicaStatus struct {
 	Servers       []raft.Server
 	LastContact   time.Time // with the leader; zero on the leader
 
-	AttachmentDamage error // which attachment file is known to be damaged, or nil
+	AttachmentDamage error  // which attachment file is known to be damaged, or nil
+	StateDamage      string // which file of the state is known to be damaged, or ""
 }
 
 // Status returns the current status.
@@ -56,6 +57,7 @@ func (r *Region) Status() ReplicaStatus {
 	}
 
 	status.AttachmentDamage = r.attachmentLog.Attachments.Damage()
+	status.StateDamage = r.knownStateDamage()
 	status.Leader = r.LeaderID()
 	status.Role = rf.State().String()
 	status.Term = rf.CurrentTerm()

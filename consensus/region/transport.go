@@ -66,6 +66,9 @@ type transportConfig struct {
 	ReceiveSnapshot func(
 		ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
 	) (name string, release func(), err error)
+	// OnSnapshotFailed is called if a snapshot could not be sent. It may be nil.
+	OnSnapshotFailed func(err error)
+
 	Progress   *voterProgress // updated with what other voters acknowledge
 	Logger     *slog.Logger
 	OnRejected func(from raft.ServerID, err error)
@@ -448,6 +451,9 @@ func (t *transport) InstallSnapshot(
 	err = to.trans.InstallSnapshot(id, target, args, resp, body)
 	if err == nil && resp.Success {
 		t.cfg.Progress.recordSnapshotInstalled(id, args.LastLogIndex)
+	}
+	if err != nil && t.cfg.OnSnapshotFailed != nil {
+		t.cfg.OnSnapshotFailed(err)
 	}
 	return err
 }

@@ -79,7 +79,8 @@ type NodeStatus struct {
 	LastEntry region.LogPosition `cbor:"21,keyasint,omitzero"`
 	Disk      *DiskReport        `cbor:"22,keyasint,omitempty"` // of a voter
 
-	AttachmentsDamaged bool `cbor:"23,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
+	AttachmentsDamaged bool   `cbor:"23,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
+	StateDamage        string `cbor:"24,keyasint,omitempty"` // see [region.ReplicaStatus.StateDamage]
 }
 
 // DiskReport describes the disk of a voter, so that the status of any node can warn about it.
@@ -224,6 +225,7 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 		Retention:    c.Retention,
 
 		AttachmentsDamaged: raftStatus.AttachmentDamage != nil,
+		StateDamage:        raftStatus.StateDamage,
 	}
 	if free := raftStatus.Free; free != nil {
 		status.Disk = &DiskReport{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: raftStatus.DiskFreeMin}
@@ -388,7 +390,6 @@ func (c *StatusClient) Peer(ctx context.Context, id raft.ServerID) (region.Peer,
 		ClockMillis: s.ClockMillis,
 		DiskLow:     s.DiskLow,
 		WriteTime:   time.Duration(s.WriteMillis) * time.Millisecond,
-
-		AttachmentsDamaged: s.AttachmentsDamaged,
+		IsDamaged:   s.AttachmentsDamaged || s.StateDamage != "",
 	}, nil
 }

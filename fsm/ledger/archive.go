@@ -18,6 +18,11 @@ type Archive interface {
 	Tile(t tlog.Tile) ([]byte, error)
 }
 
+// Rejecter is an [Archive] that wants to know which of its tiles fail verification.
+type Rejecter interface {
+	Reject(t tlog.Tile)
+}
+
 // Local returns the view without its archive, the backup from which it would otherwise read pruned entries and hashes.
 func (v View) Local() View { return View{Reader: v.Reader} }
 
@@ -155,6 +160,9 @@ func (r *prunedReader) fetchTile(tile tlog.Tile) ([]byte, error) {
 // mismatchError returns the error for a tile from the archive (the backup) that fails verification. It is not a
 // [*Corruption], because the store is not at fault.
 func (r *prunedReader) mismatchError(tile tlog.Tile) error {
+	if archive, ok := r.view.Archive.(Rejecter); ok {
+		archive.Reject(tile)
+	}
 	return &PrunedError{First: r.firstEntry, Archive: fmt.Errorf("%s does not match the ledger", tile.Path())}
 }
 

@@ -45,6 +45,21 @@ func (d *Dir) Open(size int64) (*os.File, error) {
 	return os.Open(filepath.Join(d.path, fileName(size)))
 }
 
+// RemoveIfDamaged reads the snapshot at a ledger size. If it fails [Check], RemoveIfDamaged removes it, so that Update
+// writes another, and returns an error that matches [ErrInvalid] and names the file.
+func (d *Dir) RemoveIfDamaged(size int64) error {
+	file, err := d.Open(size)
+	if err != nil {
+		return err
+	}
+
+	_, err = Check(file)
+	if err = errors.Join(err, file.Close()); errors.Is(err, ErrInvalid) {
+		return errors.Join(fmt.Errorf("%s: %w", file.Name(), err), durable.RemoveIfExists(file.Name()))
+	}
+	return err
+}
+
 // List returns the snapshots, oldest first. It omits files whose header is damaged.
 func (d *Dir) List() (list []Info, err error) {
 	names, err := d.listFileNames()

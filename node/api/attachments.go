@@ -91,8 +91,9 @@ func (s *Server) getProofAttachments(r *http.Request, a args) (*reply, error) {
 		records, _, err := s.backend.Attachments(e.Index, e.Index, attachmentsPageBytesMax)
 		visible := make([]attachment.Attachment, 0, len(records))
 		for i := range records {
-			if isVisible(&records[i].Attachment) {
-				visible = append(visible, records[i].Attachment)
+			// A loss marker is not signed, and would make a bundle invalid.
+			if attached := &records[i].Attachment; isVisible(attached) && e.SignsAttachment(attached.Sum()) {
+				visible = append(visible, *attached)
 			}
 		}
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net/http"
 
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -43,7 +44,14 @@ func (s *Server) listSnapshots(context.Context) (wire.Snapshots, error) {
 // offset.
 func (s *Server) getSnapshotPart(r *http.Request, a args) (*reply, error) {
 	return s.readLargeReply(r, func(view) (*reply, error) {
-		file, err := s.backend.Snapshots().Open(a.number(idParam, 0))
+		size, offset := a.number(idParam, 0), a.number(offsetParam, 0)
+		if offset == 0 {
+			if err := s.checkSnapshot(r.Context(), size); err != nil {
+				return nil, err
+			}
+		}
+
+		file, err := s.backend.Snapshots().Open(size)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, failf(http.StatusNotFound,
 				"Snapshot not found on this node. See /v1/snapshots for the latest snapshots.")
@@ -52,7 +60,23 @@ func (s *Server) getSnapshotPart(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		part, err := io.ReadAll(io.NewSectionReader(file, a.number(offsetParam, 0), wire.SnapshotPartBytes))
+		part, err := io.ReadAll(io.NewSectionReader(file, offset, wire.SnapshotPartBytes))
 		return &reply{status: http.StatusOK, media: mediaTile, body: part}, errors.Join(err, file.Close())
 	})
+}
+
+// checkSnapshot returns an error if a snapshot is damaged. The client could not tell which file on which node that is.
+func (s *Server) checkSnapshot(ctx context.Context, size int64) error {
+	damage := s.backend.Snapshots().RemoveIfDamaged(size)
+	if !errors.Is(damage, snapshot.ErrInvalid) {
+		return nil // opening the file reports other errors
+	}
+
+	s.cfg.Log.Error("removed a damaged snapshot; check the disk", "error", damage)
+	status, err := s.backend.Status(ctx)
+	if err != nil {
+		return err
+	}
+	return failf(http.StatusNotFound, "Node %s has removed a damaged snapshot (%v). Check its disk, and try again.",
+		status.Node, damage)
 }

@@ -21,13 +21,13 @@ const outdatedAdvice = "The backup is older than your federation document: use a
 	"This undoes the later changes, so run `bizra login --node MULTIADDR` for each login afterward"
 
 // RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
-// documents and the latest certificate.
+// documents and the latest certificate. If entries are damaged too, it tries to start from a later snapshot.
 func RestoreOrSalvage(
 	ctx context.Context, dir string, from backup.Dir, options RestoreOptions, trusted ...*federation.Document,
 ) (Restored, error) {
 	source := Backup{Dir: from, Source: from, RestoreOptions: options}
 	report, err := Restore(ctx, dir, source, trusted...)
-	if !errors.Is(err, audit.ErrInvalid) && !errors.Is(err, wire.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
+	if !isDamage(err) {
 		return report, err
 	}
 
@@ -36,11 +36,20 @@ func RestoreOrSalvage(
 	}
 
 	options.Damaged(err)
-	source.Source, err = from.Salvage(ctx)
-	if err != nil {
+	if source.Source, err = from.Salvage(ctx); err == nil {
+		report, err = Restore(ctx, dir, source, trusted...)
+	}
+	if !isDamage(err) {
 		return report, err
 	}
+
+	source.Source = from
+	source.FromSnapshot = true
 	return Restore(ctx, dir, source, trusted...)
+}
+
+func isDamage(err error) bool {
+	return errors.Is(err, audit.ErrInvalid) || errors.Is(err, wire.ErrNotFound) || errors.Is(err, backup.ErrDamaged)
 }
 
 // Audit is [audit.Run] with a store in a directory, where the next audit continues. If dir is "", it uses a temporary

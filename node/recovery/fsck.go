@@ -67,10 +67,9 @@ func (report *FsckReport) checkVoterFiles(ctx context.Context, voter *stoppedNod
 	}
 
 	staged, err := region.CheckDataDir(report.DataDir, tmp, erasures)
-	var damage error
 	switch {
 	case errors.Is(err, attachmentstore.ErrDamaged):
-		damage = err
+		return fmt.Errorf("%w: %s", err, advice)
 	case region.IsDamaged(err):
 		return fmt.Errorf("%w. This voter will not start: %s", err, advice)
 	case err != nil:
@@ -79,21 +78,15 @@ func (report *FsckReport) checkVoterFiles(ctx context.Context, voter *stoppedNod
 
 	inputs, err := voter.findAbsentInputs(ctx)
 	if err != nil {
-		return errors.Join(damage, err)
+		return err
 	}
 
 	// After a crash, the latest inputs may be only among the staged attachments.
 	report.MissingInputs = inputs.Missing(erasures, func(_ int64, digest [32]byte) bool { return staged[digest] })
-	switch {
-	case damage != nil && report.MissingInputs.Count > 0:
-		return fmt.Errorf("%w, and %v: %s", damage, report.MissingInputs, advice)
-	case damage != nil:
-		return fmt.Errorf("%w: %s", damage, advice)
-	case report.MissingInputs.SinceRecovery() > 0:
+	if len(report.MissingInputs.Unaccepted) > 0 {
 		return fmt.Errorf("%v: %s", report.MissingInputs, advice)
-	default:
-		return nil
 	}
+	return nil
 }
 
 // FsckMirror is [Fsck] for the mirror of another region's ledger. A damaged mirror may be deleted; the node makes

@@ -73,7 +73,7 @@ func (r *Recovery) commit(ctx context.Context) error {
 	if err := r.eraseInBackup(ctx); err != nil {
 		return err
 	}
-	if err := r.prepareAttachments(entries); err != nil {
+	if err := r.prepareAttachments(ctx, entries); err != nil {
 		return err
 	}
 	if err := r.installWorkingCopy(ctx, applied, next); err != nil {
@@ -207,8 +207,8 @@ func (r *Recovery) listedVoter(doc *federation.Document) federation.Voter {
 }
 
 // prepareAttachments salvages the node's attachments if they are damaged, and adds the backup's attachments of the
-// first entries, without those that the ledger has erased.
-func (r *Recovery) prepareAttachments(entries int64) error {
+// first entries, without those that the ledger has erased. It then records which inputs are lost.
+func (r *Recovery) prepareAttachments(ctx context.Context, entries int64) error {
 	erasures, err := r.machine.Erasures(0)
 	if err != nil {
 		return err
@@ -230,9 +230,17 @@ func (r *Recovery) prepareAttachments(entries int64) error {
 			if errors.Is(err, merkle.ErrPruned) {
 				return false, nil
 			}
-			return err == nil && e.SignsAttachment(digest), err
+			return err == nil && e.AdmitsAttachment(digest), err
 		}
-		return r.raft.PrepareAttachments(backupDir, entries, erasures, isSigned)
+		if err := r.raft.PrepareAttachments(backupDir, entries, erasures, isSigned); err != nil {
+			return err
+		}
+
+		inputs, err := newStoppedNode(r.dataDir.Dir, v, nil).findAbsentInputs(ctx)
+		if err != nil {
+			return err
+		}
+		return r.raft.MarkLost(inputs.Missing(erasures, nil).Unaccepted)
 	})
 }
 

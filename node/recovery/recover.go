@@ -43,8 +43,6 @@ type Config struct {
 	DataDir string
 	// Backup has attachments for the survivor, and the ledger if DataDir has none. It may be "".
 	Backup backup.Dir
-	// All restores every entry of the backup, instead of starting from a snapshot.
-	All bool
 	// Trusted is the latest federation document that the operator has. It may be nil.
 	Trusted *federation.Document
 
@@ -216,7 +214,6 @@ func restoreIfEmpty(ctx context.Context, cfg Config) error {
 func restoreAndReport(ctx context.Context, cfg Config, trusted []*federation.Document) error {
 	var damage []error
 	options := RestoreOptions{
-		All:      cfg.All,
 		Progress: func(done, total int64) { cfg.Progress("restoring", done, total) },
 		Damaged:  func(err error) { damage = append(damage, err) },
 	}

@@ -24,11 +24,12 @@ type Backup struct {
 	RestoreOptions
 	Dir    backup.Dir
 	Source audit.Source // Dir, or what can be salvaged of it
+	// FromSnapshot makes the restore start from the latest snapshot, without the earlier entries.
+	FromSnapshot bool
 }
 
 // RestoreOptions says how a backup is restored.
 type RestoreOptions struct {
-	All      bool // execute and keep every entry, instead of starting from a snapshot
 	Progress func(done, total int64)
 	Damaged  func(error) // called for each damaged file that the restore can do without
 }
@@ -39,9 +40,8 @@ type Restored struct {
 	First int64 // the first entry that the data directory has; earlier ones are only in the backup
 }
 
-// Restore makes a backup the state of a new read replica. It starts from the latest snapshot, if there is one, and
-// executes the entries after it. The read replica can then follow its region, or the region can continue with it
-// ([Open]). If Restore is interrupted, the next call continues.
+// Restore makes a backup the state of a new read replica. It executes and keeps every entry. The read replica can
+// then follow its region, or the region can continue with it ([Open]). If Restore is interrupted, the next call continues.
 //
 // The document of the data directory, and each trusted one, must have been active in the ledger. But if the former
 // has several regions and is later than the backup, Restore trusts the backup for now, and [FetchAttested] verifies it.

@@ -34,7 +34,7 @@ func (im *importer) importIfNeeded(ctx context.Context) error {
 		im.Damaged(err)
 	}
 
-	if im.trusted[len(im.trusted)-1] != nil && !im.All {
+	if im.trusted[len(im.trusted)-1] != nil && im.FromSnapshot {
 		if err := im.importLatest(ctx); err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -26,7 +27,7 @@ import (
 type stoppedNode struct {
 	view        *fsm.View
 	snapshots   *snapshot.Dir
-	attachments *attachmentstore.Reader
+	attachments func() (*attachmentstore.Store, error) // opens the store once
 }
 
 // withStoppedNode calls use with the ledger in a data directory, which it does not change.
@@ -48,15 +49,21 @@ func withStoppedNode(dir string, use func(*stoppedNode) error) (err error) {
 	}
 	defer func() { err = errors.Join(err, machine.Close()) }()
 
-	attachments, err := attachmentstore.NewStoppedReader(region.AttachmentDir(dir))
-	if err != nil {
-		return err
-	}
-
 	snapshots := snapshot.NewDir(snapshot.PathOf(stateDir))
 	return fsm.WithView(machine, func(view *fsm.View) error {
-		return use(&stoppedNode{view: view, snapshots: snapshots, attachments: attachments})
+		return use(newStoppedNode(dir, view, snapshots))
 	})
+}
+
+func newStoppedNode(dir string, view *fsm.View, snapshots *snapshot.Dir) *stoppedNode {
+	open := func() (*attachmentstore.Store, error) {
+		erasures, err := view.Memories().Erasures(0)
+		if err != nil {
+			return nil, err
+		}
+		return attachmentstore.ReadStopped(region.AttachmentDir(dir), erasures)
+	}
+	return &stoppedNode{view: view, snapshots: snapshots, attachments: sync.OnceValues(open)}
 }
 
 // findState returns a data directory, and the directory with the state of its own region.
@@ -158,7 +165,11 @@ func (n *stoppedNode) Tile(_ context.Context, tile tlog.Tile, _ string) ([]byte,
 }
 
 func (n *stoppedNode) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
-	return backup.AttachmentPage(n.attachments, from)
+	store, err := n.attachments()
+	if err != nil {
+		return nil, err
+	}
+	return backup.AttachmentPage(store, from)
 }
 
 // findAbsentInputs compares the node's attachments with all entries that it has not pruned.

@@ -178,6 +178,12 @@ func (p *Pruner) pruneLedger(ctx context.Context, own *Ledger) (progress Progres
 		return err
 	})
 	if !prunes {
+		// It may have pruned earlier, or have started from a snapshot.
+		if own.FindArchive != nil && held.first > 0 {
+			if _, err := own.FindArchive(ctx); err != nil {
+				progress.ArchiveFault = err.Error()
+			}
+		}
 		return progress
 	}
 	if err != nil {
@@ -205,15 +211,17 @@ func (p *Pruner) pruneLedger(ctx context.Context, own *Ledger) (progress Progres
 		progress.recordBlocker(waitsFor, max(progress.LateDays, days.countCutsBetween(first, target)), why)
 	}
 
-	own.checkArchive(ctx, &progress)
+	if err := own.checkArchive(ctx, &progress); err != nil && first > 0 {
+		progress.ArchiveFault = err.Error()
+	}
 	return progress
 }
 
 // checkArchive adds the state of the archive to the result of a round. A wrong directory must show today, not after
 // months when the first entries are due.
-func (l *Ledger) checkArchive(ctx context.Context, progress *Progress) {
+func (l *Ledger) checkArchive(ctx context.Context, progress *Progress) error {
 	if l.FindArchive == nil {
-		return
+		return nil
 	}
 
 	first, err := l.FindArchive(ctx)
@@ -221,6 +229,7 @@ func (l *Ledger) checkArchive(ctx context.Context, progress *Progress) {
 	if err != nil && progress.WaitsFor == "" {
 		progress.recordBlocker(wire.WaitsForArchive, 0, err)
 	}
+	return err
 }
 
 // advanceFirstEntry moves the first entry towards a target, and returns where it is. If it stops early, it says why.

@@ -100,3 +100,12 @@ func MissingError(field string) error {
 	return pci.Rejectf(pci.RejectSchema, "the attachment for data.%s is missing: resend the proof with its "+
 		`attachments, or keep the input private by signing {"digest": HEX, "ref": HEX} without data.directories`, field)
 }
+
+// LossMarker returns what a store keeps for an entry whose input is permanently lost. A recovery or a repair adds it,
+// so that audits can tell that loss from a later one. No proof signs it, so it is only the claim of whoever serves it.
+func LossMarker() Attachment { return Attachment{Text: "The input of this call is lost."} }
+
+// IsLossMarker reports whether a is the [LossMarker].
+func (a *Attachment) IsLossMarker() bool {
+	return a.Salt == [SaltBytes]byte{} && a.Text == LossMarker().Text
+}

@@ -30,6 +30,11 @@ func (e *Entry) SignsAttachment(digest [32]byte) bool {
 	return e.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(e.Envelope.Payload.Data), matches)
 }
 
+// AdmitsAttachment reports whether a store may have an attachment for the entry: a signed one, or the loss marker.
+func (e *Entry) AdmitsAttachment(digest [32]byte) bool {
+	return e.SignsAttachment(digest) || (e.Envelope != nil && digest == new(attachment.LossMarker()).Sum())
+}
+
 // Tool returns the tool of the entry's call, which may be "". Storing a memory counts as a call of the tool "memory".
 // The entry must have an envelope.
 func (e *Entry) Tool() string {

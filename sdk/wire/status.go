@@ -218,6 +218,8 @@ type RetentionStatus struct {
 	RaisedByHistory bool `json:"raised_by_history,omitempty"`
 	// ArchiveFirst is the index of the first archived entry. It is nonzero if the archive started from a snapshot.
 	ArchiveFirst int64 `json:"archive_first,omitempty"`
+	// ArchiveFault says what to do if the archive is damaged, or is missing although the node has pruned entries.
+	ArchiveFault string `json:"archive_fault,omitempty"`
 }
 
 // NoArchive is the value of [RetentionStatus.Archive] for a node that prunes without archiving.
@@ -284,6 +286,8 @@ type VoterStatus struct {
 	Retention string `json:"retention,omitempty"`
 	// AttachmentsDamaged is set if the voter has found that it has lost attachments. It is also set for this node.
 	AttachmentsDamaged bool `json:"attachments_damaged,omitempty"`
+	// StateDamage names the damage that the voter has found in its state, if any. It is also set for this node.
+	StateDamage string `json:"state_damage,omitempty"`
 }
 
 // LedgerStatus describes the node's copy of the region's ledger.

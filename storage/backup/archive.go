@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"filippo.io/torchwood"
@@ -27,7 +28,7 @@ import (
 
 // Limits of the attachments that are compared at a time.
 const (
-	comparedEntriesMax = 16 << 10
+	comparedEntriesMax = 4 << 10
 	comparedBytesMax   = 8 << 20
 )
 
@@ -46,12 +47,49 @@ const (
 
 var errUnresponsive = errors.New("the archive is not responding")
 
+// ErrArchiveDamaged accompanies [attachmentstore.ErrDamaged] if the file is the archive's, and not the node's.
+var ErrArchiveDamaged = errors.New("the archive is damaged")
+
 // Archive is a backup from which a running node reads what it has pruned. Every read has a deadline, because a dead
 // network mount blocks system calls forever. It implements [ledger.Archive], and is safe for concurrent use.
 type Archive struct {
 	dir   Dir
 	slots chan struct{}                        // one for each read that has not returned
 	after func(time.Duration) <-chan time.Time // [time.After], except in tests
+	fault atomic.Pointer[archiveFault]         // nil unless a read has found damage
+}
+
+// archiveFault is the latest read that has found damage.
+type archiveFault struct {
+	err    error
+	repeat func(view ledger.View, erasures []entry.Erasure) error
+}
+
+// Fault returns the damage that a read has found, or nil. It never waits for the archive.
+func (a *Archive) Fault() error {
+	if fault := a.fault.Load(); fault != nil {
+		return fault.err
+	}
+	return nil
+}
+
+// Recheck repeats the read that has found damage, and clears [Archive.Fault] if it succeeds.
+func (a *Archive) Recheck(view ledger.View, erasures []entry.Erasure) {
+	if fault := a.fault.Load(); fault != nil && fault.repeat(view, erasures) == nil {
+		a.fault.CompareAndSwap(fault, nil)
+	}
+}
+
+// Reject implements [ledger.Archive].
+func (a *Archive) Reject(t tlog.Tile) {
+	a.noteBadTile(t, fmt.Errorf("%s is damaged", a.dir.tilePath(t)))
+}
+
+func (a *Archive) noteBadTile(t tlog.Tile, err error) {
+	a.fault.Store(&archiveFault{err: err, repeat: func(view ledger.View, _ []entry.Erasure) error {
+		_, err := view.Tile(t)
+		return err
+	}})
 }
 
 // NewArchive returns the archive in a directory, which it does not access yet.
@@ -134,10 +172,11 @@ func (a *Archive) Covers(
 		err = cmp.Or(lacking, err)
 	}
 
+	isNodeDamaged := errors.Is(err, attachmentstore.ErrDamaged) && !errors.Is(err, ErrArchiveDamaged)
 	switch {
 	case ctx.Err() != nil:
 		return reached, context.Cause(ctx)
-	case errors.Is(err, errUnresponsive), errors.Is(err, attachmentstore.ErrDamaged):
+	case errors.Is(err, errUnresponsive), isNodeDamaged:
 		return reached, err // the archive needs no repair
 	case err != nil:
 		// The ledger is sound, so the error must not say or match that it is not valid.
@@ -284,7 +323,9 @@ func (a *Archive) coversAttachments(ctx context.Context, attachments AttachmentR
 			return ledger.TileStart(from), err
 		}
 		for i := range own {
-			if entry := own[i].Entry; !archived[attachmentKey{entry, own[i].Attachment.Sum()}] {
+			// The archive may still have an input that the node has lost.
+			entry := own[i].Entry
+			if !archived[attachmentKey{entry, own[i].Attachment.Sum()}] && !own[i].Attachment.IsLossMarker() {
 				return ledger.TileStart(entry), fmt.Errorf("an attachment of entry %d is damaged or missing", entry)
 			}
 		}
@@ -293,7 +334,7 @@ func (a *Archive) coversAttachments(ctx context.Context, attachments AttachmentR
 	return ledger.TileStart(from), nil
 }
 
-// readAttachments is [attachmentstore.Reader.ReadRange] for the archive.
+// readAttachments is [Dir.readAttachments] with a deadline. It records damage as the fault of the archive.
 func (a *Archive) readAttachments(
 	ctx context.Context, timeout time.Duration, erasures []entry.Erasure, first, last, bytesMax int64,
 ) (_ []attachmentstore.Record, next int64, _ error) {
@@ -303,19 +344,29 @@ func (a *Archive) readAttachments(
 	}
 
 	read, err := readWithin(ctx, a, timeout, func() (page, error) {
-		files, err := attachmentstore.NewReader(a.dir.AttachmentDir(), erasures)
-		if err != nil {
-			return page{}, err
-		}
-		records, next, err := files.ReadRange(first, last, bytesMax)
+		records, next, err := a.dir.readAttachments(erasures, first, last, bytesMax)
 		return page{records, next}, err
 	})
-	return read.records, read.next, err
+	if !errors.Is(err, attachmentstore.ErrDamaged) {
+		return read.records, read.next, err
+	}
+
+	a.fault.Store(&archiveFault{err: err, repeat: func(_ ledger.View, erasures []entry.Erasure) error {
+		_, _, err := a.readAttachments(context.WithoutCancel(ctx), attachmentsReadTimeout, erasures, first, last, bytesMax)
+		return err
+	}})
+	return nil, 0, fmt.Errorf("%w: %w", ErrArchiveDamaged, err)
 }
 
 // Tile returns an unverified tile, as [Dir.Tile] does.
 func (a *Archive) Tile(t tlog.Tile) ([]byte, error) {
-	return readWithin(context.Background(), a, readTimeout, func() ([]byte, error) { return a.dir.tile(t) })
+	data, err := readWithin(context.Background(), a, readTimeout, func() ([]byte, error) { return a.dir.tile(t) })
+	if invalid, ok := errors.AsType[*audit.InvalidError](err); ok {
+		a.noteBadTile(t, invalid.Cause)
+	} else if err != nil && !errors.Is(err, merkle.ErrPruned) && !errors.Is(err, errUnresponsive) {
+		a.noteBadTile(t, err)
+	}
+	return data, err
 }
 
 // PrunedAttachments returns the attachments of entries that a node has pruned, as [attachmentstore.Store.ReadRange]
@@ -347,7 +398,7 @@ func (a *Archive) PrunedAttachments(
 		if err != nil {
 			return nil, 0, err
 		}
-		if entry.SignsAttachment(record.Attachment.Sum()) {
+		if entry.AdmitsAttachment(record.Attachment.Sum()) {
 			signed = append(signed, record)
 		}
 	}

@@ -1,13 +1,12 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
@@ -26,9 +26,6 @@ import (
 const (
 	// attachmentsName is a directory in attachmentstore's format, so each attachment is in one place and can be erased.
 	attachmentsName = "attachments"
-	// countsName is the file with the number of attachments in each file of attachmentsName. The ledger shows only
-	// that a call's input is missing, because an agent may sign other digests without sending their attachments.
-	countsName = "attachment-counts.json"
 	// incompleteName is a file with the first entry whose input the node did not supply. Later runs begin there.
 	incompleteName = "attachments-incomplete"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
@@ -39,26 +36,36 @@ const (
 // AttachmentDir is the directory with the attachments of entries.
 func (d Dir) AttachmentDir() string { return d.path(attachmentsName) }
 
-// EntryAttachments implements [audit.AttachmentSource]. It leaves out damaged attachments, which [Dir.Check] counts.
-func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
-	reader, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
-	if err != nil {
-		return nil, err
+// EntryAttachments implements [audit.AttachmentSource]. For a damaged file, the error matches [audit.ErrInvalid].
+func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (page *wire.EntryAttachments, err error) {
+	store, err := attachmentstore.ReadBackup(d.AttachmentDir())
+	if err == nil {
+		store.AssumeErased()
+		page, err = AttachmentPage(store, from)
 	}
-	return AttachmentPage(reader, from)
+	if errors.Is(err, attachmentstore.ErrDamaged) {
+		err = invalidf("the backup is damaged (%w): %s", err, d.repairAdvice())
+	}
+	return page, err
+}
+
+// repairAdvice says what to do about a damaged file.
+func (d Dir) repairAdvice() string {
+	return "restore the file from another copy, or run `bizra ledger backup --all --out " + format.Shell(string(d)) +
+		"` against a voter"
 }
 
 // AttachmentPage returns the attachments from an entry on, as a node serves them.
-func AttachmentPage(reader *attachmentstore.Reader, from int64) (*wire.EntryAttachments, error) {
-	const pageBytes = 16 << 20
+func AttachmentPage(store *attachmentstore.Store, from int64) (*wire.EntryAttachments, error) {
+	const pageEntries, pageBytes = 4 << 10, 16 << 20
 
-	records, next, err := reader.ReadRange(from, math.MaxInt64-1, pageBytes)
+	records, next, err := store.ReadRange(from, from+pageEntries-1, pageBytes)
 	if err != nil {
 		return nil, err
 	}
 
 	page := &wire.EntryAttachments{}
-	if next < math.MaxInt64 {
+	if next <= store.LastEntry() {
 		page.Next = &next
 	}
 	for _, record := range records {
@@ -92,6 +99,14 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, store.Close()) }()
 
 	store.Forbid(erasures)
+
+	// This comes first, because the node may read its pruned attachments from this directory.
+	if r.was == nil || r.All {
+		if r.report.Salvaged, err = store.Rebuild(r.isSigned); err != nil {
+			return err
+		}
+	}
+
 	if err := r.copyPermanentAttachments(ctx, store.Add); err != nil {
 		return err
 	}
@@ -122,7 +137,18 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 		next = *page.Next
 	}
 
-	return r.eraseAttachments(store, erasures, from)
+	if err := r.eraseAttachments(store, erasures, from); err != nil {
+		return err
+	}
+	if damage := store.Damage(); damage != nil {
+		r.report.Damage = fmt.Sprintf("%v: %s", damage, r.Dir.repairAdvice())
+	}
+
+	// Reads see only the finalized files.
+	if err := store.Close(); err != nil {
+		return err
+	}
+	return r.countMissingInputs(ctx, store)
 }
 
 // eraseAttachments applies erasures to the backup's store, as [attachmentstore.Store.Erase] does.
@@ -132,10 +158,13 @@ func (r *run) eraseAttachments(store *attachmentstore.Store, erasures []entry.Er
 		return err
 	}
 
-	// An erased text may be hidden behind the damage, so those files must go. Their counts keep the loss visible.
-	if r.salvaged, err = store.Salvage(r.isSigned); err != nil {
+	// An erased text may be hidden behind the damage, so those files must go.
+	salvaged, err := store.Salvage(r.isSigned)
+	if err != nil {
 		return err
 	}
+	r.report.Salvaged = append(r.report.Salvaged, salvaged...)
+
 	_, err = store.Erase(erasures, from)
 	return err
 }
@@ -148,7 +177,7 @@ func (r *run) isSigned(index int64, digest [32]byte) (bool, error) {
 	}
 
 	e, err := r.readEntry(index)
-	return err == nil && e.SignsAttachment(digest), err
+	return err == nil && e.AdmitsAttachment(digest), err
 }
 
 // firstIncompleteEntry returns the first entry that may lack its input: the first new one, unless an earlier run has
@@ -170,7 +199,7 @@ func (r *run) firstIncompleteEntry() int64 {
 }
 
 // countMissingInputs reports the calls from [run.firstIncompleteEntry] on whose input is not in the backup.
-func (r *run) countMissingInputs(ctx context.Context) error {
+func (r *run) countMissingInputs(ctx context.Context, store *attachmentstore.Store) error {
 	from := r.firstIncompleteEntry()
 
 	var inputs audit.Inputs
@@ -188,25 +217,65 @@ func (r *run) countMissingInputs(ctx context.Context) error {
 		inputs.Add(e, attached)
 		return err
 	})
+	if errors.Is(err, attachmentstore.ErrDamaged) {
+		// The entries are intact, so complete the run. The next one must not skip these inputs.
+		r.report.Damage = cmp.Or(r.report.Damage, err.Error())
+		return r.saveIncomplete([]int64{from})
+	}
 	if err != nil {
 		return err
 	}
 
 	erased, err := r.readErasures(newErasureSet(), from)
-	missing := inputs.Missing(erased.list, nil)
-	r.report.MissingInputs = missing
+	if err != nil {
+		return err
+	}
+	r.report.MissingInputs = inputs.Missing(erased.list, nil)
 
+	if err := r.acceptLoss(store); err != nil {
+		return err
+	}
+	return r.saveIncomplete(slices.Concat(r.report.MissingInputs.Unaccepted, r.skipped))
+}
+
+// acceptLoss records, after a repair, which of the inputs that the node has pruned are still missing. No voter has
+// them, so later runs and audits could otherwise never pass.
+func (r *run) acceptLoss(store *attachmentstore.Store) error {
+	if !r.All || r.report.NoAttachments || r.report.Damage != "" {
+		return nil
+	}
+
+	missing := &r.report.MissingInputs
+	r.report.Lost, _ = slices.BinarySearch(missing.Unaccepted, r.first)
+	lost := missing.Unaccepted[:r.report.Lost]
+	missing.Unaccepted = missing.Unaccepted[r.report.Lost:]
+	missing.Accepted += int64(len(lost))
+	return store.Add(attachmentstore.EncodeLossMarkers(lost))
+}
+
+// saveIncomplete records the first of the entries whose attachments the next run must request again.
+func (r *run) saveIncomplete(entries []int64) error {
 	_, readErr := r.Dir.read(incompleteName)
 	switch {
-	case err != nil:
-		return err
 	case r.report.NoAttachments && !r.readsAll && readErr == nil:
 		return nil // the file names an earlier entry, which this run has not checked
-	case missing.SinceRecovery() > 0:
-		return replaceFile(r.Dir.path(incompleteName), strconv.AppendInt(nil, missing.FirstEntry, 10))
+	case len(entries) > 0:
+		return replaceFile(r.Dir.path(incompleteName), strconv.AppendInt(nil, slices.Min(entries), 10))
 	default:
 		return durable.RemoveIfExists(r.Dir.path(incompleteName))
 	}
+}
+
+// skipIfDamaged reports whether the node cannot read the attachments from an entry on, and notes that.
+func (r *run) skipIfDamaged(from int64, err error) bool {
+	problem, isProblem := errors.AsType[*wire.Problem](err)
+	if !isProblem || problem.Type != wire.TypeAttachmentsDamaged {
+		return false
+	}
+
+	r.report.Damage = "the node responded: " + problem.Detail
+	r.skipped = append(r.skipped, from)
+	return true
 }
 
 // readAttachments returns a page of the node's attachments. It skips pruned ones that an earlier run has copied.
@@ -223,6 +292,9 @@ func (r *run) readAttachments(ctx context.Context, from int64) (*wire.EntryAttac
 	if copiedAndPruned && IsPruned(err) {
 		return skipped, nil
 	}
+	if r.skipIfDamaged(from, err) {
+		return &wire.EntryAttachments{Next: new(ledger.TileStart(from) + torchwood.TileWidth)}, nil
+	}
 	return page, err
 }
 
@@ -238,58 +310,6 @@ func (r *run) encodeAttachmentBlock(attachments []wire.EntryAttachment) (block [
 	}
 
 	return block, nil
-}
-
-// countAttachments adds the new files of attachments to the counts. After a run over all entries, nothing is missing,
-// so it counts all files again, except those with attachments that the node has pruned: their loss must stay visible.
-func (r *run) countAttachments() error {
-	counts, err := r.Dir.attachmentCounts()
-	switch {
-	case r.was == nil, r.All && err != nil:
-		counts = map[string]int64{}
-	case r.All:
-		maps.DeleteFunc(counts, func(name string, _ int64) bool { return attachmentstore.FirstEntry(name) >= r.first })
-	case err != nil:
-		return nil //nolint:nilerr // new counts would hide missing attachments; the audit reports the file
-	}
-
-	// What remains of the count of a salvaged file is lost.
-	for name, accounted := range r.salvaged {
-		counts[name] -= accounted
-		if counts[name] <= 0 {
-			delete(counts, name)
-		}
-	}
-
-	names, err := attachmentstore.Files(r.Dir.AttachmentDir())
-	if err != nil {
-		return fmt.Errorf("count attachments: %w", err)
-	}
-
-	for _, name := range names {
-		if _, counted := counts[name]; !counted {
-			found, err := attachmentstore.Inspect(nil)(r.Dir.path(attachmentsName, name))
-			if err != nil {
-				return fmt.Errorf("count attachments: %w", err)
-			}
-			counts[name] = int64(len(found))
-		}
-	}
-
-	text, err := json.Marshal(counts)
-	if err != nil {
-		return err
-	}
-	return replaceFile(r.Dir.path(countsName), append(text, '\n'))
-}
-
-func (d Dir) attachmentCounts() (map[string]int64, error) {
-	counts := map[string]int64{}
-	text, err := d.read(countsName)
-	if err == nil && (json.Unmarshal(text, &counts) != nil || counts == nil) {
-		return nil, fmt.Errorf("%s is damaged", d.path(countsName))
-	}
-	return counts, err
 }
 
 // firstEntryToCopy returns the first entry whose attachments may not be in the backup yet.
@@ -388,7 +408,7 @@ func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) ([]by
 
 // appendRecord appends the record of an attachment to a block, if its entry has signed it.
 func appendRecord(block []byte, e *entry.Entry, attached *attachment.Attachment) ([]byte, error) {
-	if !e.SignsAttachment(attached.Sum()) {
+	if !e.AdmitsAttachment(attached.Sum()) {
 		return nil, invalidf("entry %d does not contain the digest of an attachment that the node returned for it",
 			e.Index)
 	}

@@ -102,18 +102,32 @@ func findCallEnd(tiles *audit.Tiles, call *entry.Entry, size int64) (index int64
 
 // Attachments returns the attachments of an entry. It is a [certificate.AttachmentsFunc].
 func (d Dir) Attachments(index int64) ([]attachment.Attachment, error) {
-	reader, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
+	records, _, err := d.readAttachments(nil, index, index, math.MaxInt32)
 	if err != nil {
-		return nil, fmt.Errorf("read the attachments in %s: %w", d, err)
-	}
-	records, _, err := reader.ReadRange(index, index, math.MaxInt32)
-	if err != nil {
-		return nil, fmt.Errorf("read the attachments of entry %d in %s: %w", index, d, err)
+		return nil, fmt.Errorf("read the attachments of entry %d: %w: %s", index, err, d.repairAdvice())
 	}
 
 	var attachments []attachment.Attachment
 	for i := range records {
-		attachments = append(attachments, records[i].Attachment)
+		if !records[i].Attachment.IsLossMarker() {
+			attachments = append(attachments, records[i].Attachment)
+		}
 	}
 	return attachments, nil
+}
+
+// readAttachments is [attachmentstore.Store.ReadRange] for the backup. erasures is nil if they are unknown.
+func (d Dir) readAttachments(
+	erasures []entry.Erasure, first, last, bytesMax int64,
+) (_ []attachmentstore.Record, next int64, _ error) {
+	store, err := attachmentstore.ReadBackup(d.AttachmentDir())
+	if err != nil {
+		return nil, 0, err
+	}
+
+	store.Forbid(erasures)
+	if erasures == nil {
+		store.AssumeErased()
+	}
+	return store.ReadRange(first, last, bytesMax)
 }

@@ -29,12 +29,10 @@ type Contents struct {
 	Present int64    `json:"attachments_present"`
 	Damaged int64    `json:"attachments_damaged"`
 	Missing int64    `json:"attachments_missing"`
-	Faults  []string `json:"faults,omitempty"` // of other files
+	Faults  []string `json:"faults,omitempty"` // each names a file
 
-	// Inputs counts the calls whose input has no record in the backup. Missing includes them.
+	// Inputs describes the Missing ones, which are the inputs that have no record in the backup.
 	Inputs audit.MissingInputs `json:"-"`
-
-	lost int64 // of the missing attachments, those that the backup once had
 }
 
 // String returns the counts and the faults.
@@ -49,11 +47,11 @@ func (c *Contents) String() string {
 // Err returns an error that wraps [audit.ErrInvalid] if the backup has damaged or lost something. An input that it
 // never had is no damage: its erasure may be too recent for the backup, or a read replica may have been the source.
 func (c *Contents) Err() error {
-	if c.Damaged == 0 && c.lost == 0 && len(c.Faults) == 0 {
+	if c.Damaged == 0 && len(c.Faults) == 0 {
 		return nil
 	}
 	return fmt.Errorf("%w: the backup is damaged (%v): "+
-		"run the backup again with --all against a voter", audit.ErrInvalid, c)
+		"restore the files from another copy, or run the backup again with --all against a voter", audit.ErrInvalid, c)
 }
 
 // Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents
@@ -121,7 +119,9 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contents, d.checkAttachments(contents, latest.Size, signed, &inputs, erased.list)
+
+	d.checkAttachments(contents, latest.Size, signed, &inputs, erased.list)
+	return contents, nil
 }
 
 // checkStart checks the entries and hashes from before the base snapshot, which an audit need not read.
@@ -171,50 +171,30 @@ type attachmentKey struct {
 // attachment that no proof has signed counts as damaged.
 func (d Dir) checkAttachments(
 	contents *Contents, size int64, signed map[attachmentKey]bool, inputs *audit.Inputs, erasures []entry.Erasure,
-) error {
-	counts, err := d.attachmentCounts()
-	if err != nil {
-		contents.Faults = append(contents.Faults, fmt.Sprintf("missing attachments cannot be counted: %v", err))
-	}
+) {
+	marker := new(attachment.LossMarker()).Sum()
+	markers := map[attachmentKey]bool{}
 
-	names, err := attachmentstore.Files(d.AttachmentDir())
-	if err != nil {
-		return fmt.Errorf("check attachments: %w", err)
-	}
-
-	inspect := attachmentstore.Inspect(erasures)
-
-	// A repaired attachment is in two files, and one intact copy is enough.
+	// One intact copy is enough.
 	intact := map[attachmentKey]bool{}
-	for _, name := range names {
-		found, err := inspect(d.path(attachmentsName, name))
-		if err != nil {
-			contents.Faults = append(contents.Faults, err.Error())
+	faults := attachmentstore.InspectBackup(d.AttachmentDir(), erasures, func(found attachmentstore.InspectedRecord) {
+		switch key := (attachmentKey{found.Entry, found.Sum}); {
+		case found.Entry >= size: // an interrupted run leaves attachments of later entries
+		case found.Sum == marker:
+			markers[key] = true
+		default:
+			intact[key] = intact[key] || (found.Intact && signed[key])
 		}
-
-		contents.lost += max(0, counts[name]-int64(len(found)))
-		delete(counts, name)
-		for _, f := range found {
-			// An interrupted run leaves attachments of later entries.
-			if key := (attachmentKey{f.Entry, f.Sum}); !f.Erased && f.Entry < size {
-				valid := f.Intact && signed[key]
-				intact[key] = intact[key] || valid
-			}
-		}
+	})
+	for _, fault := range faults {
+		contents.Faults = append(contents.Faults, fault.Error())
 	}
 
-	// The counts that are left belong to files that are gone.
-	for count := range maps.Values(counts) {
-		contents.lost += count
-	}
-
-	// The counts cannot show what the node never supplied, and the ledger shows only inputs. Both may count
-	// the same loss.
 	contents.Inputs = inputs.Missing(erasures, func(index int64, digest [32]byte) bool {
 		_, hasRecord := intact[attachmentKey{index, digest}]
-		return hasRecord
+		return hasRecord || markers[attachmentKey{index, digest}]
 	})
-	contents.Missing = max(contents.lost, contents.Inputs.Count)
+	contents.Missing = contents.Inputs.Count
 
 	for ok := range maps.Values(intact) {
 		if ok {
@@ -223,8 +203,6 @@ func (d Dir) checkAttachments(
 			contents.Damaged++
 		}
 	}
-
-	return nil
 }
 
 // checkCertificates checks that no page of certificates is missing, and that they include the one in the file

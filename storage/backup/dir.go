@@ -35,7 +35,7 @@ const (
 	documentsName    = "documents"    // federation documents that became active, by digest
 	namedName        = "named"        // other documents that entries name: proposals, and reports of regions
 	tilesName        = "tile"         // entries and hashes
-	snapshotsName    = "snapshots"    // certified states, so that a restore need not execute all entries
+	snapshotsName    = "snapshots"    // certified states, for a restore from a backup with damaged entries
 	startName        = "start.json"   // the first entry, if that was ever not 0; see [Start]
 	baseName         = "base"         // the snapshot from which such a backup is replayed
 	erasuresName     = "erased.json"  // erasures that a recovery has applied without their entries
@@ -109,7 +109,7 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 	// that file has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName,
-			attachmentsName, countsName, incompleteName, snapshotsName, startName, baseName, erasuresName)
+			attachmentsName, incompleteName, snapshotsName, startName, baseName, erasuresName)
 	}
 
 	for _, f := range files {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,6 @@ import (
 const (
 	certificateWait = 30 * time.Second // for one that covers what was acknowledged before the run
 	certificatePoll = 200 * time.Millisecond
-	snapshotWait    = 15 * time.Second // for one under new keys
 	leaderWait      = 15 * time.Second // longer than an election
 )
 
@@ -111,10 +111,14 @@ type Report struct {
 	NoAttachments bool   `json:"no_attachments"` // the node is not a voter, so it has no attachments
 	Leaderless    bool   `json:"leaderless"`     // no leader confirmed that the node has the latest entries
 
-	// OldSnapshot is set if the node had no snapshot under the current keys. A restore then replays every entry.
-	OldSnapshot bool `json:"old_snapshot,omitempty"`
 	// MissingInputs counts the calls whose input the node did not supply in this run.
 	MissingInputs audit.MissingInputs `json:"missing_inputs,omitzero"`
+	// Damage says which file of the node or of the backup is damaged, if the run has met one, and what to do.
+	Damage string `json:"damage,omitempty"`
+	// Salvaged lists the damaged files that the run has replaced with their intact parts.
+	Salvaged []string `json:"salvaged,omitempty"`
+	// Lost counts the missing inputs that this run has recorded as permanently lost.
+	Lost int `json:"lost,omitempty"`
 }
 
 // Err returns an error that wraps [ErrIncomplete] if the backup may lack entries or inputs that the region had
@@ -125,9 +129,14 @@ func (r *Report) Err() error {
 		return fmt.Errorf("%w: the node cannot reach a leader, so other nodes may have more entries", ErrIncomplete)
 	case r.Missing > 0:
 		return fmt.Errorf("%w: it is missing %s", ErrIncomplete, format.Count(r.Missing, "entry", "entries"))
-	case r.MissingInputs.SinceRecovery() > 0 && !r.NoAttachments:
+	case r.Damage != "":
+		return fmt.Errorf("%w: %s", ErrIncomplete, r.Damage)
+	case len(r.MissingInputs.Unaccepted) > 0 && !r.NoAttachments:
 		return fmt.Errorf("%w: the node did not supply every input: run the backup again with --all, against "+
 			"another voter if there is one", ErrIncomplete)
+	case r.Lost > 0:
+		return fmt.Errorf("%w: %s permanently lost, unless you have another copy. The loss is now recorded, so later "+
+			"backups and audits will pass", ErrIncomplete, format.Count(r.Lost, "input is", "inputs are"))
 	}
 	return nil
 }
@@ -153,7 +162,7 @@ type run struct {
 	startMoved bool
 	readsAll   bool // entries and attachments are copied from the start on, and not only the new ones
 
-	salvaged map[string]int64 // the result of [attachmentstore.Store.Salvage], if this run has needed it
+	skipped []int64 // the entries from which the node could not read attachments
 }
 
 // Run brings a backup up to date.
@@ -208,12 +217,6 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 	if err := r.copyAttachments(ctx); err != nil {
 		return err
 	}
-	if err := r.countAttachments(); err != nil {
-		return err
-	}
-	if err := r.countMissingInputs(ctx); err != nil {
-		return err
-	}
 	if err := r.saveStart(); err != nil {
 		return err
 	}
@@ -222,7 +225,10 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 	}
 
 	// This comes last, because a snapshot is of no use without the entries before it.
-	if err := r.copySnapshot(ctx); err != nil {
+	err := r.copySnapshot(ctx)
+	if errors.Is(err, wire.ErrNotFound) { // the node has removed it, and says why
+		r.report.Damage = cmp.Or(r.report.Damage, "the backup has all entries, but not the node's snapshot: "+err.Error())
+	} else if err != nil {
 		return fmt.Errorf("the backup has all entries, but not the node's snapshot: %w", err)
 	}
 	return nil
@@ -247,9 +253,6 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 			r.Dir, r.was.Region(), r.was.Federation(), fed.Region, fed.Federation, errOtherRegion)
 	}
 
-	if err := r.awaitSnapshot(ctx, fed); err != nil {
-		return none, err
-	}
 	claimed, err := r.awaitCertificate(ctx)
 	if err != nil {
 		return none, err
@@ -504,7 +507,15 @@ func (m *nodeSource) Tile(ctx context.Context, t tlog.Tile, token string) ([]byt
 			return data, nil
 		}
 	}
-	return m.Source.Tile(ctx, t, token)
+
+	// The node may have pruned these hashes, and use this directory as its archive.
+	data, err := m.Source.Tile(ctx, t, token)
+	if IsPruned(err) && t.L >= 0 {
+		if computed, computeErr := m.dir.computeHashTile(t); computeErr == nil {
+			return computed, nil
+		}
+	}
+	return data, err
 }
 
 func (m *nodeSource) DocumentText(ctx context.Context, digest string) ([]byte, error) {

@@ -10,44 +10,16 @@ import (
 	"io/fs"
 	"os"
 	"slices"
-	"time"
 
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Snapshots returns the directory with the latest snapshots, from which a restore can start. It may be empty.
+// Snapshots returns the directory with the latest snapshots, from which a restore starts if older entries are damaged.
 func (d Dir) Snapshots() *snapshot.Dir { return snapshot.NewDir(d.path(snapshotsName)) }
-
-// awaitSnapshot waits for the snapshot that a node writes after a change of keys, because a restore skips the older
-// ones. The run must read its certificate afterward, so that its entries reach that snapshot.
-func (r *run) awaitSnapshot(ctx context.Context, fed *wire.Federation) error {
-	active, err := federation.Parse(fed.Document)
-	if err != nil {
-		return invalidf("the node's federation document: %w", err)
-	}
-
-	isCurrent := func(offer wire.Snapshot) bool { return offer.Document >= active.KeysSince() }
-	for until := time.Now().Add(snapshotWait); ; {
-		offered, err := r.Source.Snapshots(ctx, r.Token)
-		if err != nil {
-			return err
-		}
-
-		r.report.OldSnapshot = len(offered.Snapshots) > 0 && !slices.ContainsFunc(offered.Snapshots, isCurrent)
-		if !r.report.OldSnapshot || r.report.Leaderless || time.Now().After(until) {
-			return nil
-		}
-		if err := periodic.Sleep(ctx, certificatePoll); err != nil {
-			return err
-		}
-	}
-}
 
 // copySnapshot copies the node's latest snapshot that the backup's entries reach, unless the backup has one as new.
 func (r *run) copySnapshot(ctx context.Context) error {
@@ -91,7 +63,7 @@ func (r *run) copySnapshot(ctx context.Context) error {
 	var header bytes.Buffer
 	verified, err := snapshot.Verify(ctx, certificate.NewClient(active), io.TeeReader(file, &header))
 	if errors.Is(err, certificate.ErrRetired) {
-		return nil // see [run.awaitSnapshot]
+		return nil // the node is about to write one under the new keys
 	}
 	if err != nil {
 		return err

@@ -418,7 +418,7 @@ func (r *run) copyPermanentAttachments(ctx context.Context, add func(block []byt
 
 		// A voter without such an attachment looks for it in its archive.
 		attachments, err := r.Source.Attachments(ctx, strconv.FormatInt(e.Index, 10), r.Token)
-		if IsPruned(err) {
+		if IsPruned(err) || r.skipIfDamaged(e.Index, err) {
 			return nil
 		}
 		if err != nil {

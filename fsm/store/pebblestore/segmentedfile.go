@@ -27,13 +27,21 @@ const (
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
-// appendRecord appends value and its CRC-32C to b, which is the on-disk format of a record.
-func appendRecord(b, value []byte) []byte {
-	b = append(b, value...)
+// recordChecksum is the CRC-32C of a value. It is seeded with the file and the offset, so that a block that the disk
+// has written to the wrong place fails it.
+func (f *segmentedFile) recordChecksum(value []byte, offset int64) uint32 {
+	seed := f.checksumSeed ^ uint32(offset^offset>>32) //nolint:gosec // only a seed
+	return crc32.Update(seed, crc32.MakeTable(crc32.Castagnoli), value)
+}
+
+// appendRecord appends value and its checksum to pending, the bytes that will be appended to the file next.
+func (f *segmentedFile) appendRecord(pending, value []byte) []byte {
+	offset := f.length.Load() + int64(len(pending))
+	pending = append(pending, value...)
 
 	// Compute the checksum over the copy, so that value does not escape to the heap.
-	copied := b[len(b)-len(value):]
-	return binary.BigEndian.AppendUint32(b, checksum(copied))
+	copied := pending[len(pending)-len(value):]
+	return binary.BigEndian.AppendUint32(pending, f.recordChecksum(copied, offset))
 }
 
 // segmentedFile is an append-only file that is stored as a sequence of segment files. A full segment never changes, so
@@ -44,6 +52,7 @@ type segmentedFile struct {
 	health           *healthMonitor
 	codec            *frameCodec
 	pathPrefix       string // path of each segment, without its suffix
+	checksumSeed     uint32 // differs between the files of a store
 	testSegmentBytes int64  // fixed segment size in tests; otherwise 0
 
 	length       atomic.Int64 // length of the whole file, including bytes that were cut
@@ -157,7 +166,7 @@ func (f *segmentedFile) readRecord(r fileReader, b []byte, offset, n int64) ([]b
 	}
 
 	end := len(b) - checksumBytes
-	if binary.BigEndian.Uint32(b[end:]) != checksum(b[from:end]) {
+	if binary.BigEndian.Uint32(b[end:]) != f.recordChecksum(b[from:end], offset) {
 		return nil, f.health.failDamaged("the record from %s to %s has changed",
 			f.describeOffset(offset), f.describeOffset(offset+n-1))
 	}

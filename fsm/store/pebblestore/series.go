@@ -53,10 +53,12 @@ func newSeriesSet(fs vfs.FS, dir string, h *healthMonitor, specs []store.Series,
 	set := &seriesSet{fs: fs, dir: dir, health: h, specs: specs}
 	for _, spec := range specs {
 		newFile := func(kind string) segmentedFile {
+			name := fmt.Sprintf("series-%02x-%s.", spec.Prefix, kind)
 			return segmentedFile{
 				fs:               fs,
 				health:           h,
-				pathPrefix:       fs.PathJoin(dir, fmt.Sprintf("series-%02x-%s.", spec.Prefix, kind)),
+				pathPrefix:       fs.PathJoin(dir, name),
+				checksumSeed:     checksum([]byte(name)),
 				codec:            newFrameCodec(),
 				testSegmentBytes: segmentBytes,
 				readFiles:        map[segment]vfs.File{},
@@ -152,9 +154,9 @@ func (s *series) bufferRecord(value []byte) {
 		binary.BigEndian.PutUint64(entry[:], offset)
 		length := uint32(len(value) + checksumBytes) //nolint:gosec // at most store.ValueBytesMax
 		binary.BigEndian.PutUint32(entry[8:], length)
-		s.pendingIndex = appendRecord(s.pendingIndex, entry[:])
+		s.pendingIndex = s.index.appendRecord(s.pendingIndex, entry[:])
 	}
-	s.pendingValues = appendRecord(s.pendingValues, value)
+	s.pendingValues = s.values.appendRecord(s.pendingValues, value)
 }
 
 // writeBuffered appends the buffered records to the files, without syncing, and empties the buffers.

@@ -15,9 +15,9 @@ import (
 // FuzzSeries reads a series with hostile files, because another voter may have sent them.
 func FuzzSeries(f *testing.F) {
 	entry := func(offset uint64, length uint32) []byte {
-		return appendRecord(nil, binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, offset), length))
+		return appendRecord(nil, binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, offset), length), int64(offset/7*indexRecordBytes))
 	}
-	values := append(appendRecord(nil, []byte("one")), appendRecord(nil, []byte("two"))...)
+	values := appendRecord(appendRecord(nil, []byte("one"), 0), []byte("two"), 0)
 	f.Add(append(entry(0, 7), entry(7, 7)...), values, uint64(2))
 	f.Add(append(entry(0, 7), entry(7, 8)...), values, uint64(2))
 	f.Add(entry(0, 3), values, uint64(1))
@@ -49,4 +49,19 @@ func FuzzSeries(f *testing.F) {
 			t.Fatal(err)
 		}
 	})
+}
+
+func TestSeries_DetectsMisplacedRecord(t *testing.T) {
+	h := &healthMonitor{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
+	s := newSeriesSet(vfs.NewMem(), "", h, []store.Series{{Prefix: 'a'}}, 1<<10).series[0]
+	s.bufferRecord([]byte("one"))
+	s.bufferRecord([]byte("two"))
+	copy(s.pendingIndex[indexRecordBytes:], s.pendingIndex[:indexRecordBytes]) // a misdirected write
+	if err := s.writeBuffered(); err != nil {
+		t.Fatal(err)
+	}
+
+	if value, err := s.readValue(s.directReaders(), nil, 1); !errors.Is(err, ErrDamaged) {
+		t.Errorf("read %q, %v, want %v", value, err, ErrDamaged)
+	}
 }

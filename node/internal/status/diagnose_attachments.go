@@ -3,6 +3,7 @@ package status
 import (
 	"slices"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -28,5 +29,19 @@ func (d *diagnosis) checkAttachments() {
 		d.add("attachments-damaged", wire.SeverityFault, "Attachments on "+v.Name+" are damaged",
 			"It still votes, but it cannot serve some arguments and reasons, and may be unable to complete an erasure. "+
 				"Its log names the file.", advice)
+	}
+}
+
+// checkStates finds the voters that have found their state damaged while sending it to another voter.
+func (d *diagnosis) checkStates() {
+	for _, v := range d.Voters {
+		if v.StateDamage == "" {
+			continue
+		}
+
+		d.add("state-damaged", wire.SeverityFault, "The ledger on "+v.Name+" is damaged",
+			format.Capitalize(v.StateDamage)+". It still votes, but it stops if a client reads the damaged part.",
+			"Don't audit it. Wait until the other voters are up to date, and then replace it with "+
+				"`bizra invite voter --replace "+v.Name+"`. If no voter is intact, restore a backup.")
 	}
 }

@@ -125,6 +125,14 @@ func (d *diagnosis) checkRetention() {
 	d.add("pruning-late", wire.SeverityWarning, text, detail, advice)
 }
 
+// checkArchive reports an archive that is damaged or missing. It may have the only copy of the pruned entries.
+func (d *diagnosis) checkArchive() {
+	if fault := d.Retention.ArchiveFault; fault != "" {
+		d.add("archive-unreadable", wire.SeverityFault, "The archive of "+d.Node+" is damaged or missing",
+			"Reads of pruned entries or their attachments fail.", format.Capitalize(fault)+".")
+	}
+}
+
 // checkArchiveStart reports an archive that lacks the first entries. It may be an empty mount point in which a backup
 // has begun. That is easy to undo until the node has pruned against it.
 func (d *diagnosis) checkArchiveStart() {

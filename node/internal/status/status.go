@@ -238,6 +238,7 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		if v.PeerID == rp.Host.ID().String() {
 			v.WriteMillis = st.WriteTime.Milliseconds()
 			v.AttachmentsDamaged = st.AttachmentDamage != nil
+			v.StateDamage = st.StateDamage
 		}
 		list = append(list, v)
 	}
@@ -458,6 +459,7 @@ func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []peerStatus) {
 				v.WriteMillis = is.WriteMillis
 				v.Retention = is.Retention
 				v.AttachmentsDamaged = is.AttachmentsDamaged
+				v.StateDamage = is.StateDamage
 				v.BehindMillis = rp.ageOfEntry(is.Entries)
 			}
 		}

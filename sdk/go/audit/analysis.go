@@ -75,7 +75,7 @@ func (a *audit) readAttachments(ctx context.Context, e *entry.Entry) ([]attachme
 	attachments, err := a.attachments.Of(ctx, e)
 
 	// A source that refuses attachments, as a read replica does, has not lost them.
-	if err == nil && (a.attachments.isServed || e.Accepted(action.RegionRecover)) {
+	if err == nil && a.attachments.isServed {
 		a.inputs.Add(e, attachments)
 	}
 	return attachments, err

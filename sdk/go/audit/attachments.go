@@ -36,8 +36,8 @@ func NewAttachments(source Source, token string) *Attachments {
 	return &Attachments{source: withAttachments, token: token}
 }
 
-// Of returns the source's attachments for entry, limited to those whose digests are signed by the entry's proof.
-// Entries must be requested in order.
+// Of returns the source's attachments for entry, limited to those whose digests are signed by the entry's proof, and
+// the [attachment.LossMarker]. Entries must be requested in order.
 func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (attachments []attachment.Attachment, err error) {
 	if a.source == nil || entry.Envelope == nil {
 		return nil, nil
@@ -46,6 +46,7 @@ func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (attachments [
 	if len(signed) == 0 {
 		return nil, nil
 	}
+	signed = append(signed, attachment.Digest{SHA256: new(attachment.LossMarker()).Sum()})
 
 	if entry.Index >= a.end {
 		if err := a.readPage(ctx, entry.Index); err != nil {

@@ -3,6 +3,7 @@ package audit
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
@@ -14,30 +15,24 @@ import (
 // Inputs finds the tool calls whose input a source has lost. A region rejects a call whose input is a digest unless the
 // attachment comes with it. So the ledger alone shows which inputs must exist, until they are erased. The zero value is
 // ready to use.
-type Inputs struct {
-	absent       []absentInput
-	lastRecovery int64 // the index of the latest region.recover, or 0
-}
+type Inputs struct{ absent []absentInput }
 
 // absentInput has everything by which an erasure can select an input.
 type absentInput struct {
 	index          int64
 	session, agent string
 	digest         [32]byte
+	isAccepted     bool // the source has the loss marker
 }
 
 // MayAffectInputs reports whether [Inputs.Add] needs an encoded entry. It is much faster than parsing, and is true for
 // every entry with an attachment.
 func MayAffectInputs(text []byte) bool {
-	return bytes.Contains(text, []byte(`"sha256"`)) || bytes.Contains(text, []byte(action.RegionRecover))
+	return bytes.Contains(text, []byte(`"sha256"`))
 }
 
 // Add notes the next entry, with the attachments that the source has for it.
 func (x *Inputs) Add(e *entry.Entry, attached []attachment.Attachment) {
-	if e.Accepted(action.RegionRecover) {
-		x.lastRecovery = e.Index
-	}
-
 	// Voters keep no attachment of a step that was denied before it got a verdict.
 	isStep := e.Envelope != nil && e.Envelope.Payload.Action == action.SessionTransition
 	if !isStep || (e.Outcome.Code != pci.Success && !e.IsCall()) {
@@ -46,14 +41,17 @@ func (x *Inputs) Add(e *entry.Entry, attached []attachment.Attachment) {
 
 	input := e.Envelope.Payload.Data.At("input")
 	if digest, isAttached := attachment.ParseDigest(input); isAttached && attachment.Find(attached, input) == nil {
-		x.absent = append(x.absent, absentInput{e.Index, e.Outcome.Session, e.Envelope.Sender.AgentID, digest.SHA256})
+		isAccepted := slices.ContainsFunc(attached, func(a attachment.Attachment) bool { return a.IsLossMarker() })
+		agent := e.Envelope.Sender.AgentID
+		x.absent = append(x.absent, absentInput{e.Index, e.Outcome.Session, agent, digest.SHA256, isAccepted})
 	}
 }
 
 // Missing counts the absent inputs that none of the erasures covers. isElsewhere reports whether the caller has found
-// an input since [Inputs.Add]. It may be nil.
+// an attachment since [Inputs.Add]. It may be nil.
 func (x *Inputs) Missing(erasures []entry.Erasure, isElsewhere func(index int64, digest [32]byte) bool) MissingInputs {
 	erased := entry.NewErasureSet(erasures)
+	marker := new(attachment.LossMarker()).Sum()
 
 	var missing MissingInputs
 	for _, input := range x.absent {
@@ -68,8 +66,10 @@ func (x *Inputs) Missing(erasures []entry.Erasure, isElsewhere func(index int64,
 			missing.FirstEntry = input.index
 		}
 		missing.Count++
-		if input.index < x.lastRecovery {
-			missing.BeforeRecovery++
+		if input.isAccepted || (isElsewhere != nil && isElsewhere(input.index, marker)) {
+			missing.Accepted++
+		} else {
+			missing.Unaccepted = append(missing.Unaccepted, input.index)
 		}
 	}
 	return missing
@@ -79,20 +79,17 @@ func (x *Inputs) Missing(erasures []entry.Erasure, isElsewhere func(index int64,
 type MissingInputs struct {
 	Count      int64 `json:"count"`
 	FirstEntry int64 `json:"first_entry"` // of the oldest such call
-	// BeforeRecovery is how many of them precede a recovery of the region. A recovery can lose attachments permanently,
-	// so these fail no check.
-	BeforeRecovery int64 `json:"before_recovery,omitempty"`
+	// Accepted is how many of them a recovery or a repair has recorded as permanently lost. These fail no check.
+	Accepted   int64   `json:"accepted,omitempty"`
+	Unaccepted []int64 `json:"-"` // the entries of the others
 }
-
-// SinceRecovery returns how many of the calls follow the last recovery, or all if there was none.
-func (m MissingInputs) SinceRecovery() int64 { return m.Count - m.BeforeRecovery }
 
 // String describes a count that is not 0.
 func (m MissingInputs) String() string {
 	text := fmt.Sprintf("%s missing without an erasure, starting at entry %d",
 		format.Count(m.Count, "input is", "inputs are"), m.FirstEntry)
-	if m.BeforeRecovery > 0 {
-		text += fmt.Sprintf(" (%d from before a recovery of the region)", m.BeforeRecovery)
+	if m.Accepted > 0 {
+		text += fmt.Sprintf(" (%d recorded as lost by a recovery or a repair)", m.Accepted)
 	}
 	return text
 }

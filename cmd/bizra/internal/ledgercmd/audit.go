@@ -212,7 +212,7 @@ func showAudit(
 	if err == nil {
 		err = report.checkAnalyses()
 	}
-	if err == nil && found.MissingInputs.SinceRecovery() > 0 {
+	if err == nil && len(found.MissingInputs.Unaccepted) > 0 {
 		err = explainMissingInputs(contents != nil)
 	}
 	return errors.Join(showErr, err)

@@ -51,8 +51,11 @@ If the node has pruned entries and has no archive, a new backup starts from a sn
 entries are missing. To add them, run the backup again against a node that still stores them.
 If the node's archive is missing, that requires --allow-partial, because it may just be unmounted.
 
+With --all, the command repairs the backup. It keeps what is intact in each damaged file, and copies the
+rest again. Inputs that the node has pruned are then lost: that is reported once, and recorded.
+
 The exit code is 5 if the backup is valid but not up to date, because the latest entries have no
-certificate, the region has no leader, or the node has lost inputs. With --every, the command exits if
+certificate, the region has no leader, or inputs are damaged or lost. With --every, the command exits if
 the node rejects its token or another permanent error occurs.`,
 		Example: `  bizra ledger backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
   bizra ledger backup --out /backup/eu --every 10m`,
@@ -125,9 +128,8 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 			fmt.Fprintln(w, "not in the backup: entries stored only on other nodes, because this node cannot reach a "+
 				"leader")
 		}
-		if result.OldSnapshot {
-			fmt.Fprintln(w, "not in the backup: a snapshot under the current keys, so a restore would replay every "+
-				"entry. Run the backup again later")
+		for _, path := range result.Salvaged {
+			fmt.Fprintf(w, "repaired: %s was damaged, and was replaced with its intact attachments\n", path)
 		}
 		if result.MissingInputs.Count > 0 {
 			fmt.Fprintln(w, "not in the backup:", result.MissingInputs)

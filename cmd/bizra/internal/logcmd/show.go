@@ -392,7 +392,7 @@ func (opts *logShowOptions) showAttachments(cmd *cobra.Command, region *client.C
 
 	return cli.Show(cmd, shown, func(w io.Writer) {
 		if len(shown) == 0 {
-			fmt.Fprintln(w, "no attachments: there were none, or they were erased")
+			fmt.Fprintln(w, "no attachments: there were none, or they were erased or lost")
 		}
 		for _, t := range shown {
 			fmt.Fprintf(w, "%s\n  %q\n", t.SHA256, t.Text)

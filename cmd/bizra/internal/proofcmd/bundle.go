@@ -297,7 +297,7 @@ func (opts *bundleOptions) addAttachments(cmd *cobra.Command, bundle *certificat
 			return fmt.Errorf("failed to read the attachments for --with-attachments: %w", err)
 		}
 		if len(bundle.Attachments) == 0 {
-			cli.Note(cmd, "no attachments found for this proof: it had none, or they were erased")
+			cli.Note(cmd, "no attachments found for this proof: it had none, or they were erased or lost")
 		}
 	}
 

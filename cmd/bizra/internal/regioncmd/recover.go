@@ -35,7 +35,6 @@ type recoverOptions struct {
 
 	dataDir    string
 	backup     string
-	all        bool
 	federation string
 	join       []string
 	timeout    time.Duration
@@ -75,7 +74,6 @@ have reapplied any lost revocations and erasures, and you have run "bizra region
 		"--backup (default: that of \"bizra node\")")
 	flags.StringVar(&opts.backup, "backup", "", "backup `directory` from which to restore attachments and, "+
 		"if it is missing, the ledger")
-	flags.BoolVar(&opts.all, "all", false, "restore every entry in the backup instead of starting from a snapshot")
 	flags.StringVar(&opts.federation, "federation", "",
 		"`file` containing the latest federation document you trust (default: from your login)")
 	flags.StringVar(&opts.OperatorKey, "operator-key", "",
@@ -139,7 +137,6 @@ func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgres
 	cfg = recovery.Config{
 		DataDir:  opts.dataDir,
 		Backup:   backup.Dir(opts.backup),
-		All:      opts.all,
 		Join:     opts.join,
 		Wait:     opts.timeout,
 		Progress: progress.set,
@@ -148,9 +145,6 @@ func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgres
 			progress.finish()
 			cli.Note(cmd, format, args...)
 		},
-	}
-	if opts.all && opts.backup == "" {
-		return cfg, usage.Errorf("--all requires --backup")
 	}
 
 	if cfg.Trusted, err = trust.Document(cmd, opts.federation); err != nil {

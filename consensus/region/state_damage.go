@@ -1,0 +1,77 @@
+package region
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+)
+
+// Old parts of the state are rarely read, so a leader may learn of damage only when a snapshot fails. The receiver's
+// word is no proof, because its own disk may be at fault. The leader therefore verifies its state before it sends the
+// next snapshot. If that is damaged, it keeps voting, because the region is short of a voter already, and transfers
+// leadership.
+
+var (
+	errSnapshotInvalid    = errors.New("the sender's state failed verification")
+	errSnapshotUnreadable = errors.New("cannot read a file of the snapshot")
+)
+
+// suspectState is called with the error of a snapshot that could not be sent.
+func (r *Region) suspectState(err error) {
+	isRejected := strings.Contains(err.Error(), errSnapshotInvalid.Error()) // Raft's transport carries only the text
+	isUnreadable := errors.Is(err, errSnapshotUnreadable) && !errors.Is(err, attachmentstore.ErrDamaged)
+	if isRejected || isUnreadable {
+		r.isStateSuspect.Store(true)
+	}
+}
+
+// knownStateDamage returns the damage that [Region.verifyOwnState] has found, or "".
+func (r *Region) knownStateDamage() string {
+	if damage := r.stateDamage.Load(); damage != nil {
+		return *damage
+	}
+	return ""
+}
+
+// copyIntactState is [replica.copyState], but fails if the state is damaged.
+func (r *Region) copyIntactState(dir string) (applied uint64, err error) {
+	if r.isStateSuspect.Swap(false) && r.cfg.FindDamage != nil {
+		if err := r.verifyOwnState(dir); err != nil {
+			return 0, err
+		}
+	}
+	if damage := r.knownStateDamage(); damage != "" {
+		r.isSnapshotIncomplete.Store(true)
+		return 0, errors.New(damage)
+	}
+
+	applied, err = r.replica.copyState(dir)
+	if isLostFile(err) {
+		r.isStateSuspect.Store(true)
+	}
+	return applied, err
+}
+
+// verifyOwnState verifies a temporary copy of the state in dir, and records its damage. Reading the state itself would
+// stop this voter.
+func (r *Region) verifyOwnState(dir string) error {
+	_, damage := r.replica.copyState(dir)
+	if damage == nil {
+		damage = r.cfg.FindDamage(r.ctx, dir)
+	} else if !isLostFile(damage) {
+		return damage
+	}
+
+	if damage != nil {
+		text := strings.ReplaceAll(damage.Error(), dir, r.snapshots.stateDir)
+		r.stateDamage.Store(&text)
+		r.cfg.Logger.Error("this voter's state is damaged; run `bizra status` to see what to do", "error", text)
+	}
+	return os.RemoveAll(dir)
+}
+
+func isLostFile(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) }
