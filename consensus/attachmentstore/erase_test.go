@@ -156,3 +156,22 @@ func TestReadRange_OmitsErasedTextThatIsIntact(t *testing.T) {
 		t.Errorf("read %v, %v, want nothing", records, err)
 	}
 }
+
+func TestVerify_FindsErasedTextInOlderCopyOfFile(t *testing.T) {
+	dir := t.TempDir()
+	log := openLog(t, raft.NewInmemStore(), dir, 0)
+	mustAppend(t, log.Attachments, newRecord(1, "s", "a", "secret"))
+	check.NoError(t, log.Attachments.Close())
+	path := filepath.Join(dir, "00000001-1-1")
+	older := check.Must(os.ReadFile(path))
+
+	// An erasure that the voter has not carried out yet is no damage.
+	erasures := []entry.Erasure{{Index: 2, Session: "s"}}
+	check.Must(log.Verify(erasures))
+	check.Must(log.Attachments.Erase(erasures, 0))
+	check.Must(log.Verify(erasures))
+
+	check.NoError(t, os.WriteFile(path, older, 0o600))
+	check.ErrorIs(t, errorOf(log.Verify(erasures)), attachmentstore.ErrDamaged)
+	check.Equal(t, len(attachmentstore.InspectBackup(dir, erasures, nil)), 1)
+}

@@ -29,7 +29,7 @@ func TestStore_ReportsUnreadableSegment(t *testing.T) {
 	staged := mustStage(t, log, 1, "a reason")
 	location := mustAppend(t, store, newRecord(7, "s", "a", "a reason"))
 	check.NoError(t, store.Close())
-	reader := check.Must(attachmentstore.NewReader(dir, nil))
+	reader := check.Must(attachmentstore.ReadBackup(dir))
 	erasure := entry.Erasure{Index: 9, Session: "s"}
 
 	for _, stage := range []string{"before indexing", "after indexing"} {
@@ -37,13 +37,13 @@ func TestStore_ReportsUnreadableSegment(t *testing.T) {
 		_, _, rangeErr := store.ReadRange(7, 7, math.MaxInt64)
 		_, _, readerErr := reader.ReadRange(7, 7, math.MaxInt64)
 		for operation, err := range map[string]error{
-			"ReadRange":        rangeErr,
-			"Reader.ReadRange": readerErr,
-			"Read":             errorOf(store.Read(location)),
-			"Add":              store.Add(encodeRecord(7, "a reason")),
-			"Apply":            log.Apply(staged, []fsm.Receipt{acceptedReceipt(7)}),
-			"Count":            errorOf(store.Count(t.Context(), erasure)),
-			"CopyBefore":       openStore(t, t.TempDir()).CopyBefore(dir, 9, nil),
+			"ReadRange":  rangeErr,
+			"ReadBackup": readerErr,
+			"Read":       errorOf(store.Read(location)),
+			"Add":        store.Add(encodeRecord(7, "a reason")),
+			"Apply":      log.Apply(staged, []fsm.Receipt{acceptedReceipt(7)}),
+			"Count":      errorOf(store.Count(t.Context(), erasure)),
+			"CopyBefore": openStore(t, t.TempDir()).CopyBefore(dir, 9, nil),
 		} {
 			if !errors.Is(err, syscall.ELOOP) {
 				t.Errorf("%s, %s returned %v, want the error of the file", stage, operation, err)
@@ -82,17 +82,17 @@ func TestOpenLog_ReportsUnreadableFiles(t *testing.T) {
 	}
 }
 
-func TestStoppedReader_ReadsUnfinalizedSegment(t *testing.T) {
+func TestReadStopped_ReadsUnfinalizedSegment(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "attachments")
 	mustAppend(t, openStore(t, dir), newRecord(7, "s", "a", "a reason"))
 
-	records, _, err := check.Must(attachmentstore.NewStoppedReader(dir)).ReadRange(7, 7, math.MaxInt64)
+	records, _, err := check.Must(attachmentstore.ReadStopped(dir, nil)).ReadRange(7, 7, math.MaxInt64)
 	if err != nil || len(records) != 1 || records[0].Attachment.Text != "a reason" {
 		t.Errorf("ReadRange = %v, %v; want the attachment", records, err)
 	}
 
 	defer makeUnreadable(t, dir)()
-	check.ErrorIs(t, errorOf(attachmentstore.NewStoppedReader(dir)), syscall.ELOOP)
+	check.ErrorIs(t, errorOf(attachmentstore.ReadStopped(dir, nil)), syscall.ELOOP)
 }
 
 func TestLog_StoresNoEntryWithoutItsAttachments(t *testing.T) {

@@ -30,6 +30,7 @@ func (s *Store) removeSegment(seg *segment) error {
 		return err
 	}
 	s.segments = slices.DeleteFunc(s.segments, func(other *segment) bool { return other == seg })
+	s.isManifestStale = true // a file that was missing leaves no tombstone
 	s.publishDamage()
 	s.mu.Unlock()
 

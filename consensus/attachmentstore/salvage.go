@@ -37,7 +37,7 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 	store.hasManifest = true
 	store.isManifestStale = true
 	_, err = store.Salvage(isSigned)
-	return errors.Join(err, store.Sync(), store.Close())
+	return errors.Join(err, store.Close())
 }
 
 // Rebuild reads all files of a backup, salvages the damaged ones, and writes a new manifest. Call [Store.Forbid] first.
@@ -52,10 +52,7 @@ func (s *Store) Rebuild(isSigned SignedFunc) (removed []string, err error) {
 	s.isManifestStale = true
 	s.manifestDamage = nil
 	s.publishDamage()
-	if removed, err = s.Salvage(isSigned); err != nil {
-		return nil, err
-	}
-	return removed, s.Sync()
+	return s.Salvage(isSigned)
 }
 
 // Salvage moves the intact records of each segment that is known to be damaged to a new one, and removes the damaged
@@ -75,7 +72,7 @@ func (s *Store) Salvage(isSigned SignedFunc) (removed []string, err error) {
 		}
 		removed = append(removed, s.path(&listed))
 	}
-	return removed, nil
+	return removed, s.Sync()
 }
 
 func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) error {

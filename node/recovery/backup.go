@@ -43,9 +43,15 @@ func RestoreOrSalvage(
 		return report, err
 	}
 
+	// If this fails too, the earlier error says more: every snapshot of a foreign backup looks damaged.
 	source.Source = from
 	source.FromSnapshot = true
-	return Restore(ctx, dir, source, trusted...)
+	source.Damaged = func(error) {}
+	partial, partialErr := Restore(ctx, dir, source, trusted...)
+	if isDamage(partialErr) {
+		return report, err
+	}
+	return partial, partialErr
 }
 
 func isDamage(err error) bool {

@@ -81,7 +81,6 @@ func TestAudit_RequiresIntactBaseOfPrunedLedger(t *testing.T) {
 	halfImport(progressDir)
 	_, _, err = Audit(t.Context(), progressDir, audit.Config{Source: archive})
 	check.ErrorIs(t, err, errHalfImported)
-	options.All = true
 	check.NoError(t, restore(archive, halfImport))
 
 	check.NoError(t, os.RemoveAll(snapshot.PathOf(filepath.Join(voter.DataDir(), datadir.DirState))))

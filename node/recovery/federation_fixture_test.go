@@ -167,13 +167,14 @@ func (f *prunedFederation) backUp() {
 	check.NoError(f.t, err)
 }
 
-// restore replaces the data directory of a with one from the archive.
+// restore replaces the data directory of a with one from the archive's latest snapshot.
 func (f *prunedFederation) restore() {
 	f.dirs["a"] = filepath.Join(f.t.TempDir(), "a-2")
 	check.NoError(f.t, setup.NewReadReplica(f.fed.Document, f.fed.Operators["a"].Public(), f.dirs["a"]))
 
 	options := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { f.t.Error(err) }}
-	restored, err := RestoreOrSalvage(f.t.Context(), f.dirs["a"], f.archive, options)
+	from := Backup{RestoreOptions: options, Dir: f.archive, Source: f.archive, FromSnapshot: true}
+	restored, err := Restore(f.t.Context(), f.dirs["a"], from)
 	if err != nil || restored.First == 0 {
 		f.t.Fatalf("the restore gives %+v, %v; want one from a snapshot", restored, err)
 	}

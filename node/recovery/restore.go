@@ -64,7 +64,16 @@ func Restore(
 			"data directory", dir))
 	}
 
+	// The two ways to restore cannot continue each other's work.
 	storeDir := locked.Path(datadir.DirRestoring)
+	otherDir := storeDir + "-from-snapshot"
+	if from.FromSnapshot {
+		storeDir, otherDir = otherDir, storeDir
+	}
+	if err := os.RemoveAll(otherDir); err != nil {
+		return report, fmt.Errorf("restore: %w", err)
+	}
+
 	trusted = slices.Concat(trusted, []*federation.Document{locked.Document})
 	if trusted, err = from.substituteBackupDocument(ctx, trusted, locked.Document); err != nil {
 		return report, err

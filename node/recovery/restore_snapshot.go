@@ -69,11 +69,6 @@ func (im *importer) importLatest(ctx context.Context) error {
 			return err
 		}
 
-		// A snapshot from before a key change is intact, so the note must not call it damaged.
-		if errors.Is(err, certificate.ErrRetired) {
-			err = certificate.ErrRetired
-		}
-		im.Damaged(fmt.Errorf("skipped the snapshot of %d entries: %w", info.Size, err))
 		if err := os.RemoveAll(im.dir); err != nil {
 			return err
 		}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
@@ -86,18 +85,16 @@ func TestRestore_RecoversPrunedRegion(t *testing.T) {
 		t.Helper()
 		damaged := 0
 		counting := quiet
-		counting.Damaged = func(err error) {
-			check.ErrorIs(t, err, snapshot.ErrInvalid)
-			damaged++
-		}
+		counting.Damaged = func(error) { damaged++ }
 		report, err := RestoreOrSalvage(t.Context(), dir, archive, counting)
 		check.NoError(t, err)
 		if (report.First == ledger.TileWidth) != (wantFrom > 0) {
 			t.Errorf("restored from entry %d: the first entry is %d, want a tile left out only with a snapshot",
 				wantFrom, report.First)
 		}
-		if state := mustFsck(t, dir).State; report.Resumed != wantFrom || damaged != wantDamaged || state != want.State {
-			t.Fatalf("restored state %x from entry %d, with %d damaged snapshots; want %x, %d and %d",
+		isOtherStart := wantFrom > 0 && report.Resumed != wantFrom
+		if state := mustFsck(t, dir).State; isOtherStart || damaged != wantDamaged || state != want.State {
+			t.Fatalf("restored state %x from entry %d, with %d damaged files; want %x, %d and %d",
 				state, report.Resumed, damaged, want.State, wantFrom, wantDamaged)
 		}
 	}
@@ -108,7 +105,10 @@ func TestRestore_RecoversPrunedRegion(t *testing.T) {
 	defer interrupt()
 	_, err := RestoreOrSalvage(ctx, dir, archive, RestoreOptions{Progress: func(int64, int64) { interrupt() }})
 	check.ErrorIs(t, err, context.Canceled)
-	restore(dir, want.Entries, 0)
+	restore(dir, 0, 0)
+	if got := mustFsck(t, dir); got.From != 0 {
+		t.Errorf("the restored ledger begins at entry %d, want every entry", got.From)
+	}
 	recoverAndRun(t, dir, voter.Operator)
 
 	foreign := fsmtest.NewSeeded("foreign", 1, 1).Document
@@ -118,7 +118,7 @@ func TestRestore_RecoversPrunedRegion(t *testing.T) {
 	}
 
 	_, err = Open(t.Context(), Config{
-		DataDir: newDataDir(), Backup: archive, All: true, Trusted: foreign, Operator: voter.Operator,
+		DataDir: newDataDir(), Backup: archive, Trusted: foreign, Operator: voter.Operator,
 		Notef: func(format string, args ...any) {
 			t.Errorf("another federation's backup counts as damaged: "+format, args...)
 		},
@@ -130,29 +130,30 @@ func TestRestore_RecoversPrunedRegion(t *testing.T) {
 	newer := *voter.Document
 	newer.Version++
 	intact := quiet
-	intact.All = true
 	intact.Damaged = func(err error) { t.Errorf("an old backup counts as damaged: %v", err) }
 	_, err = RestoreOrSalvage(t.Context(), newDataDir(), archive, intact, &newer)
 	if err == nil || !strings.Contains(err.Error(), "use a newer backup") {
 		t.Errorf("a backup from before the trusted document: got %v, want advice", err)
 	}
 
-	whole := quiet
-	whole.All = true
-	dir = newDataDir()
-	_, err = RestoreOrSalvage(t.Context(), dir, archive, whole)
-	check.NoError(t, err)
-	if got := mustFsck(t, dir); got.From != 0 || got.State != want.State {
-		t.Errorf("a restore of all entries begins at %d with state %x, want 0 and %x", got.From, got.State, want.State)
-	}
+	// If old entries are damaged, the latest intact snapshot serves.
+	check.NoError(t, os.Truncate(filepath.Join(string(archive), "tile", "entries", "000"), 100))
+	restore(newDataDir(), want.Entries, 1)
 
-	// Without the newer snapshot, the older one serves. Without both, every entry is executed.
-	for i, sizes := range [][2]int64{{want.Entries, want.From}, {want.From, 0}} {
-		file, err := archive.Snapshots().Open(sizes[0])
-		check.NoError(t, err)
-		check.NoError(t, os.Truncate(file.Name(), 2000), file.Close())
-		restore(newDataDir(), sizes[1], i+1)
-	}
+	// That can be interrupted too.
+	dir = newDataDir()
+	ctx, interrupt = context.WithCancel(t.Context())
+	defer interrupt()
+	_, err = Restore(ctx, dir, Backup{
+		Dir: archive, Source: archive, FromSnapshot: true,
+		RestoreOptions: RestoreOptions{Progress: func(int64, int64) { interrupt() }},
+	})
+	check.ErrorIs(t, err, context.Canceled)
+	check.Must(RestoreOrSalvage(t.Context(), dir, archive, quiet))
+
+	file := check.Must(archive.Snapshots().Open(want.Entries))
+	check.NoError(t, os.Truncate(file.Name(), 2000), file.Close())
+	restore(newDataDir(), want.From, 1)
 }
 
 func TestRestore_AcceptsBackupStartingAtSnapshot(t *testing.T) {
@@ -184,16 +185,11 @@ func TestRestore_AcceptsBackupStartingAtSnapshot(t *testing.T) {
 		t.Error("the audit accepts a backup that the trusted document does not vouch for")
 	}
 
-	for _, all := range []bool{false, true} {
-		dir := filepath.Join(t.TempDir(), "a-2")
-		check.NoError(t, setup.NewReadReplica(voter.Document, voter.Operator.Public(), dir))
-		options := RestoreOptions{All: all, Progress: func(int64, int64) {}, Damaged: func(err error) { t.Error(err) }}
-		_, err := RestoreOrSalvage(t.Context(), dir, archive, options)
-		check.NoError(t, err)
-		if got := mustFsck(t, dir).State; got != want.State {
-			t.Errorf("a restore with All = %t has the state %x, want %x", all, got, want.State)
-		}
-	}
+	dir := filepath.Join(t.TempDir(), "a-2")
+	check.NoError(t, setup.NewReadReplica(voter.Document, voter.Operator.Public(), dir))
+	options := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { t.Error(err) }}
+	check.Must(RestoreOrSalvage(t.Context(), dir, archive, options))
+	check.Equal(t, mustFsck(t, dir).State, want.State)
 
 	// Without start.json, the tiles show where the backup begins.
 	start := filepath.Join(string(archive), "start.json")
@@ -203,7 +199,7 @@ func TestRestore_AcceptsBackupStartingAtSnapshot(t *testing.T) {
 	} {
 		dir := filepath.Join(t.TempDir(), "a-2")
 		check.NoError(t, damage(), setup.NewReadReplica(voter.Document, voter.Operator.Public(), dir))
-		options := RestoreOptions{All: i == 1, Progress: func(int64, int64) {}, Damaged: func(error) {}}
+		options := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(error) {}}
 		_, err := RestoreOrSalvage(t.Context(), dir, archive, options)
 		check.NoError(t, err)
 		if got := mustFsck(t, dir).State; got != want.State {

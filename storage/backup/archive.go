@@ -80,7 +80,7 @@ func (a *Archive) Recheck(view ledger.View, erasures []entry.Erasure) {
 	}
 }
 
-// Reject implements [ledger.Archive].
+// Reject implements [ledger.Rejecter].
 func (a *Archive) Reject(t tlog.Tile) {
 	a.noteBadTile(t, fmt.Errorf("%s is damaged", a.dir.tilePath(t)))
 }

@@ -209,7 +209,7 @@ func TestDir_ReadsAllOrFails(t *testing.T) {
 			},
 		}
 		if s.first == 0 {
-			own := check.Must(attachmentstore.NewReader(s.backUp(t, Dir(t.TempDir())).AttachmentDir(), nil))
+			own := check.Must(attachmentstore.ReadBackup(s.backUp(t, Dir(t.TempDir())).AttachmentDir()))
 			reads["Covers"] = func() (any, error) {
 				return NewArchive(dir).Covers(ctx, s.region.Machine, own.ReadRange, 0, ledger.TileWidth)
 			}

@@ -37,11 +37,10 @@ func FuzzCertificates(f *testing.F) {
 	})
 }
 
-// FuzzFiles checks that a bundle of two entries and the attachment counts are refused or usable, whatever their files
+// FuzzFiles checks that a bundle of two entries and the other files are refused or usable, whatever their files
 // contain.
 func FuzzFiles(f *testing.F) {
 	f.Add([]byte("\x00\x01a\x00\x02bc"))
-	f.Add([]byte(`{"00000001-2-3":2}`))
 	f.Add(Compress([]byte("\x00\x01a\x00\x02bc")))
 	f.Add([]byte(`null`))
 	f.Add([]byte(`{"first":512,"first_hash":256}`))
@@ -49,7 +48,7 @@ func FuzzFiles(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		d := Dir(t.TempDir())
 		if err := errors.Join(os.MkdirAll(d.path("tile/entries/000.p"), dirMode), os.WriteFile(d.path("tile/entries/000.p/2"), text, 0o600),
-			os.WriteFile(d.path(countsName), text, 0o600), os.WriteFile(d.path(startName), text, 0o600),
+			os.WriteFile(d.path(startName), text, 0o600),
 			os.WriteFile(d.path(erasuresName), text, 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +57,7 @@ func FuzzFiles(f *testing.F) {
 			t.Fatalf("%q is read as %+v", text, start)
 		}
 		if list, err := d.laterErasures(); err == nil {
-			attachmentstore.Inspect(list)
+			attachmentstore.InspectBackup(d.AttachmentDir(), list, nil)
 		}
 
 		// The fuzzer hardly finds a valid checksum, so other input is compressed for it.
@@ -71,9 +70,6 @@ func FuzzFiles(f *testing.F) {
 		visited := 0
 		if err := d.eachEntry(t.Context(), 0, 2, func(int64, []byte) error { visited++; return nil }); (err == nil) != (visited == 2) {
 			t.Fatalf("%d of 2 entries were read: %v", visited, err)
-		}
-		if counts, err := d.attachmentCounts(); err == nil && counts == nil {
-			t.Fatal("the counts cannot be added to")
 		}
 	})
 }

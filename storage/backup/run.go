@@ -507,15 +507,7 @@ func (m *nodeSource) Tile(ctx context.Context, t tlog.Tile, token string) ([]byt
 			return data, nil
 		}
 	}
-
-	// The node may have pruned these hashes, and use this directory as its archive.
-	data, err := m.Source.Tile(ctx, t, token)
-	if IsPruned(err) && t.L >= 0 {
-		if computed, computeErr := m.dir.computeHashTile(t); computeErr == nil {
-			return computed, nil
-		}
-	}
-	return data, err
+	return m.Source.Tile(ctx, t, token)
 }
 
 func (m *nodeSource) DocumentText(ctx context.Context, digest string) ([]byte, error) {

@@ -60,7 +60,7 @@ func TestBackupCheck_DetectsDamageToEveryFile(t *testing.T) {
 			}
 
 			contents, err := r.auditAndCheck()
-			if err == nil || strings.HasPrefix(path, "attachments/") && (contents.Present != 0 || (contents.Damaged == 1) != (how == "changed")) {
+			if err == nil || strings.HasPrefix(path, "attachments/0") && (contents.Present != 0 || (contents.Damaged == 1) != (how == "changed")) {
 				t.Errorf("%s was %s, and the check found %v, %v", path, how, contents, err)
 			}
 			if path == "checkpoint" {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -60,8 +61,8 @@ func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
 	r.erase("attachments", []any{fmt.Sprintf("%x", inputOf("erased by digest").Sum())})
 	r.submitCall("by-session", "erased by session")
 	r.erase("session", "by-session")
-	want := audit.MissingInputs{Count: 2, FirstEntry: r.submitCall("first", "lost 1")}
-	r.submitCall("second", "lost 2")
+	lost := []int64{r.submitCall("first", "lost 1"), r.submitCall("second", "lost 2")}
+	want := audit.MissingInputs{Count: 2, FirstEntry: lost[0], Unaccepted: lost}
 
 	// The second run has no new entries, and must still report the loss.
 	r.lostText = "lost"
@@ -80,7 +81,7 @@ func TestBackup_CountsInputsMissingWithoutErasure(t *testing.T) {
 	for name, got := range map[string]audit.MissingInputs{
 		"backup": report.MissingInputs, "audit of the backup": contents.Inputs, "audit of the node": audited.MissingInputs,
 	} {
-		if got != want {
+		if !reflect.DeepEqual(got, want) {
 			t.Errorf("the %s counts %+v, want %+v", name, got, want)
 		}
 	}
@@ -138,7 +139,8 @@ func TestBackup_RemembersInputsThatReadReplicaLacked(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	r := newBackupRig(t)
-	want := audit.MissingInputs{Count: 1, FirstEntry: r.submitCall("s", "lost")}
+	lost := r.submitCall("s", "lost")
+	want := audit.MissingInputs{Count: 1, FirstEntry: lost, Unaccepted: []int64{lost}}
 
 	cfg := r.config()
 	cfg.Source = replicaSource{r}
@@ -147,7 +149,7 @@ func TestBackup_RemembersInputsThatReadReplicaLacked(t *testing.T) {
 	}
 
 	r.lostText = "lost"
-	if got := r.runBackup().MissingInputs; got != want {
+	if got := r.runBackup().MissingInputs; !reflect.DeepEqual(got, want) {
 		t.Errorf("the first run against a voter counts %+v, want %+v", got, want)
 	}
 }

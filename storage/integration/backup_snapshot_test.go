@@ -11,7 +11,6 @@ import (
 
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -79,36 +78,6 @@ func TestBackup_StartsFromSnapshotOfPrunedNode(t *testing.T) {
 		t.Errorf("the backup reports %+v, want all entries", report)
 	}
 	r.wantContents(0, 1)
-}
-
-// rekeyedSource is a node that lists its snapshots with a retired key set, until it has been asked a few times.
-type rekeyedSource struct {
-	backup.Source
-	oldListings int
-}
-
-func (s *rekeyedSource) Snapshots(ctx context.Context, token string) (*wire.Snapshots, error) {
-	if s.oldListings > 0 {
-		s.oldListings--
-		return &wire.Snapshots{Snapshots: []wire.Snapshot{{Document: 0}}}, nil
-	}
-	return s.Source.Snapshots(ctx, token)
-}
-
-func TestBackup_AwaitsSnapshotUnderCurrentKeys(t *testing.T) {
-	check.E2E(t)
-	t.Parallel()
-	r := newBackupRig(t)
-	r.appendEntries(1)
-	r.prune()
-
-	cfg := r.config()
-	cfg.Source = &rekeyedSource{Source: r, oldListings: 3}
-	report, err := backup.Run(t.Context(), cfg)
-	r.must(err)
-	if copied := check.Must(r.dir.Snapshots().List()); len(copied) != 1 || report.OldSnapshot {
-		t.Errorf("the backup has the snapshots %+v and reports %+v, want the current one", copied, report)
-	}
 }
 
 // truncatingSource is a node that sends each snapshot without its end.

@@ -135,8 +135,8 @@ func TestDamagedAttachments_AreReportedAndRecovered(t *testing.T) {
 			damageAttachments(t, voter, c.text, c.damage)
 
 			_, said, code := r.Bizra("ledger", "audit", "--data-dir", voter.DataDir)
-			if code == 0 || !strings.Contains(said, "missing without an erasure") {
-				t.Errorf("the audit ended with %d and said %q, want it to count the missing inputs", code, said)
+			if code == 0 || !strings.Contains(said, filepath.Join(voter.DataDir, "attachments", "0")) {
+				t.Errorf("the audit ended with %d and said %q, want it to name the file", code, said)
 			}
 
 			if c.staysDown {
@@ -214,5 +214,34 @@ func TestDamagedAttachments_DoNotReachNewVoter(t *testing.T) {
 	damaged.AwaitLog(logged, "attachments may still be on this disk")
 	if strings.Contains(damaged.Log()[logged:], "erasure is complete") {
 		t.Error("the damaged voter reports a complete erasure")
+	}
+}
+
+func TestDamagedAttachments_AreRecordedAsLostByRecovery(t *testing.T) {
+	t.Parallel()
+	r := Bootstrap(t, Options{Voters: 1})
+	voter := r.Voters[0]
+	submitCalls(t, r)
+	voter.Stop()
+	damageAttachments(t, voter, "body-input", damages()["flip a bit"])
+
+	if _, said, code := (recoveryDrill{t, r, voter, []string{"--yes"}}).run(); code != 0 {
+		t.Fatalf("recover ended with %d and said %q", code, said)
+	}
+	r.MustBizra("ledger", "audit", "--data-dir", voter.DataDir)
+	voter.Start()
+	reopen(r, voter)
+
+	// The record reaches a new voter, and its backup.
+	successor := addVoter(t, r, voter, "successor")
+	dir := t.TempDir()
+	for _, args := range [][]string{
+		{"ledger", "audit", "--node", successor.Ready.HTTP},
+		{"ledger", "backup", "--node", successor.Ready.HTTP, "--out", dir},
+		{"ledger", "audit", "--backup", dir},
+	} {
+		if said := r.MustBizra(append(args, "--federation", r.Document)...); !strings.Contains(said, "(1 recorded as lost") {
+			t.Errorf("%q said %q, want it to count the lost input", args, said)
+		}
 	}
 }

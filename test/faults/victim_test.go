@@ -251,7 +251,7 @@ func isOnDisk(dir, text string) (found bool) {
 
 // checkAttachments checks that a stopped voter has each acknowledged attachment exactly once.
 func checkAttachments(dataDir string, acked []Acked) error {
-	stored, err := attachmentstore.NewReader(filepath.Join(dataDir, "attachments"), nil)
+	stored, err := attachmentstore.ReadStopped(filepath.Join(dataDir, "attachments"), nil)
 	if err != nil {
 		return err
 	}

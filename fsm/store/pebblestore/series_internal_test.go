@@ -14,12 +14,15 @@ import (
 
 // FuzzSeries reads a series with hostile files, because another voter may have sent them.
 func FuzzSeries(f *testing.F) {
-	entry := func(offset uint64, length uint32) []byte {
-		return appendRecord(nil, binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, offset), length), int64(offset/7*indexRecordBytes))
+	empty := newSeriesSet(vfs.NewMem(), "", nil, []store.Series{{Prefix: 'a'}}, 10).series[0]
+	appendEntry := func(index []byte, offset uint64, length uint32) []byte {
+		return empty.index.appendRecord(index, binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, offset), length))
 	}
-	values := appendRecord(appendRecord(nil, []byte("one"), 0), []byte("two"), 0)
-	f.Add(append(entry(0, 7), entry(7, 7)...), values, uint64(2))
-	f.Add(append(entry(0, 7), entry(7, 8)...), values, uint64(2))
+	entry := func(offset uint64, length uint32) []byte { return appendEntry(nil, offset, length) }
+
+	values := empty.values.appendRecord(empty.values.appendRecord(nil, []byte("one")), []byte("two"))
+	f.Add(appendEntry(entry(0, 7), 7, 7), values, uint64(2))
+	f.Add(appendEntry(entry(0, 7), 7, 8), values, uint64(2))
 	f.Add(entry(0, 3), values, uint64(1))
 	f.Add(entry(1<<63, 7), values, uint64(1))
 	f.Add(entry(1<<62-1, store.ValueBytesMax), values, uint64(1))
@@ -52,16 +55,23 @@ func FuzzSeries(f *testing.F) {
 }
 
 func TestSeries_DetectsMisplacedRecord(t *testing.T) {
-	h := &healthMonitor{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
-	s := newSeriesSet(vfs.NewMem(), "", h, []store.Series{{Prefix: 'a'}}, 1<<10).series[0]
-	s.bufferRecord([]byte("one"))
-	s.bufferRecord([]byte("two"))
-	copy(s.pendingIndex[indexRecordBytes:], s.pendingIndex[:indexRecordBytes]) // a misdirected write
-	if err := s.writeBuffered(); err != nil {
-		t.Fatal(err)
-	}
+	for name, misplace := range map[string]func(s, other *series){
+		"from another offset": func(s, _ *series) { copy(s.pendingIndex[indexRecordBytes:], s.pendingIndex) },
+		"from another file":   func(s, other *series) { copy(s.pendingValues, other.pendingValues) },
+	} {
+		h := &healthMonitor{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
+		set := newSeriesSet(vfs.NewMem(), "", h, []store.Series{{Prefix: 'a'}, {Prefix: 'b'}}, 1<<10)
+		for i, value := range []string{"one", "two", "six", "ten"} {
+			set.series[i/2].bufferRecord([]byte(value))
+		}
 
-	if value, err := s.readValue(s.directReaders(), nil, 1); !errors.Is(err, ErrDamaged) {
-		t.Errorf("read %q, %v, want %v", value, err, ErrDamaged)
+		s := set.series[0]
+		misplace(s, set.series[1])
+		if err := s.writeBuffered(); err != nil {
+			t.Fatal(err)
+		}
+		if value, err := s.readValue(s.directReaders(), nil, 1); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: read %q, %v, want %v", name, value, err, ErrDamaged)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package audit_test
 
 import (
+	"reflect"
 	"testing"
 
 	"github.com/bizra/bizra/pci"
@@ -30,7 +31,7 @@ func TestInputs_CountsOnlyWhatVotersMustHave(t *testing.T) {
 	})
 	deniedStep := newEntry(5, action.SessionTransition, func(e *entry.Entry) { e.Outcome.Code = pci.RejectInvariantFailed })
 	recovery := func(index int64) *entry.Entry { return newEntry(index, action.RegionRecover, func(*entry.Entry) {}) }
-	one := audit.MissingInputs{Count: 1, FirstEntry: 5}
+	one := audit.MissingInputs{Count: 1, FirstEntry: 5, Unaccepted: []int64{5}}
 
 	for name, c := range map[string]struct {
 		entries  []*entry.Entry
@@ -44,17 +45,17 @@ func TestInputs_CountsOnlyWhatVotersMustHave(t *testing.T) {
 		"of a denied step":    {entries: []*entry.Entry{deniedStep}},
 		"erased later":        {entries: []*entry.Entry{call}, erasures: []entry.Erasure{{Index: 6, Agent: "agent"}}},
 		"session erased once": {entries: []*entry.Entry{call}, erasures: []entry.Erasure{{Index: 4, Session: "session"}}, want: one},
-		"after a recovery":    {entries: []*entry.Entry{recovery(4), call}, want: one},
-		"before a recovery": {
-			entries: []*entry.Entry{call, recovery(6)},
-			want:    audit.MissingInputs{Count: 1, FirstEntry: 5, BeforeRecovery: 1},
+		"before a recovery":   {entries: []*entry.Entry{call, recovery(6)}, want: one},
+		"recorded as lost": {
+			entries: []*entry.Entry{call}, attached: []attachment.Attachment{attachment.LossMarker()},
+			want: audit.MissingInputs{Count: 1, FirstEntry: 5, Accepted: 1},
 		},
 	} {
 		var inputs audit.Inputs
 		for _, e := range c.entries {
 			inputs.Add(e, c.attached)
 		}
-		if got := inputs.Missing(c.erasures, nil); got != c.want {
+		if got := inputs.Missing(c.erasures, nil); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}
