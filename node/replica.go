@@ -370,6 +370,9 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	}
 }
 
+// keysWait is how long a new voter waits for the region's keys before it follows the ledger as a read replica.
+const keysWait = 15 * time.Second
+
 // startReadReplica opens a read replica's state, and follows the region's ledger in the background until
 // [Node.closeReadReplica] is called.
 func (n *Node) startReadReplica() error {
@@ -406,6 +409,13 @@ func (n *Node) startReadReplica() error {
 	done := make(chan struct{})
 	n.workers.Go(func() {
 		defer close(done)
+
+		// A new voter gets its state from a snapshot. If it followed meanwhile, it would read old entries, and a voter
+		// that found them damaged would stop while the region is short of one.
+		if n.dataDir.Identity.InvitedAsVoter && n.feed.Size() == 0 && periodic.Sleep(ctx, keysWait) != nil {
+			return
+		}
+
 		if err := n.readReplica.Run(ctx); err != nil && ctx.Err() == nil {
 			n.failures.fail(err)
 		}

@@ -67,7 +67,8 @@ func (r *Region) verifyOwnState(dir string) error {
 	}
 
 	if damage != nil {
-		text := strings.ReplaceAll(damage.Error(), dir, r.snapshots.stateDir)
+		text, _, _ := strings.Cut(damage.Error(), "\n") // closing the copy repeats the error
+		text = strings.ReplaceAll(text, dir, r.snapshots.stateDir)
 		r.stateDamage.Store(&text)
 		r.cfg.Logger.Error("this voter's state is damaged; run `bizra status` to see what to do", "error", text)
 	}

@@ -190,6 +190,7 @@ func (a *applicant) useInvitation(ctx context.Context) error {
 
 	who := newIdentity(admission.AccessStatus, a.Invitation.Region)
 	who.Invitation = a.invitationKey()
+	who.InvitedAsVoter = a.Invitation.Role == grant.Voter
 	a.Log.Info("joined "+a.Invitation.Federation+"/"+a.Invitation.Region, "name", who.Name, "data_dir", a.dataDir.Dir)
 
 	// A restored data directory keeps its document, and gets the later ones from the ledger. A new one trusts no
