@@ -16,6 +16,7 @@ import (
 
 const (
 	voterPollInterval = 500 * time.Millisecond
+	pollsAfterRemoval = 6  // longer than an election
 	pollsBeforeNotice = 10 // polls before the operator is told the reason
 )
 
@@ -82,10 +83,19 @@ func (v VoterChange) Action() Action {
 // AwaitVoterChange waits until the node's status reflects a change from [Operator.ResolveVoterChange]. It ignores
 // errors, because a departing node may be unresponsive for a while. If the wait is long, it logs the reason once.
 func (o *Operator) AwaitVoterChange(ctx context.Context, change VoterChange) error {
+	confirmations := 0
 	for polls := 1; ; polls++ {
 		s, err := o.Client.Status(ctx)
 		if err == nil && change.isComplete(s) {
-			return nil
+			confirmations++
+
+			// A leaving voter reports itself as removed whenever it has no leader. That is also so while it hands
+			// over its leadership, when Raft still needs its vote. The next leader then makes it take that back.
+			if !s.Removed || confirmations == pollsAfterRemoval {
+				return nil
+			}
+		} else if err == nil {
+			confirmations = 0
 		}
 		if err == nil && polls == pollsBeforeNotice {
 			o.logf("still waiting: %s", explainPendingChange(s))

@@ -2,6 +2,8 @@ package operate
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
@@ -72,4 +74,26 @@ func TestFindVoterKey_RejectsAmbiguousName(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A leader that hands over reports itself as removed until it hears from its successor.
+func TestAwaitVoterChange_OutlastsHandoverOfLeavingVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leaderless := wire.Status{Removed: true}
+		status := leaderless
+		operator := Operator{Client: dialScriptedNode(map[string]any{"/v1/status": &status})}
+		done := make(chan error, 1)
+		go func() { done <- operator.AwaitVoterChange(t.Context(), VoterChange{Leaves: "old"}) }()
+
+		synctest.Wait()
+		status = wire.Status{Voters: []wire.VoterStatus{{NodeKey: "old"}}}
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if len(done) > 0 {
+			t.Error("the wait ended while the old voter was still in the Raft configuration")
+		}
+
+		status = leaderless
+		check.NoError(t, <-done)
+	})
 }
