@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/datadir"
@@ -105,6 +106,8 @@ func (f *failureHandler) recordFailure(err error) error {
 		// The directory has this binary's format version, so the store's own format file is probably damaged.
 		return fmt.Errorf("%w: %w. If no other version wrote it, it is damaged. %s",
 			datadir.ErrUnusable, err, f.damageAdvice())
+	case errors.Is(err, documents.ErrUnrelated):
+		return f.dataDir.UnrelatedDocumentError(err)
 	case errors.Is(err, discover.ErrDamaged):
 		return fmt.Errorf("%w: %w", datadir.ErrUnusable, err)
 	default:

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p/discover"
@@ -52,7 +53,7 @@ func TestRecordFailure_RejectsOnlyStaleOrDamagedDataDir(t *testing.T) {
 }
 
 func TestRecordFailure_StopsRestartsWithoutRejecting(t *testing.T) {
-	for _, cause := range []error{pebblestore.ErrFormat, discover.ErrDamaged} {
+	for _, cause := range []error{pebblestore.ErrFormat, discover.ErrDamaged, documents.ErrUnrelated} {
 		f := &failureHandler{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
 		if err := f.recordFailure(cause); !errors.Is(err, datadir.ErrUnusable) || f.checkNotRejected() != nil {
 			t.Errorf("%v becomes %v, want ErrUnusable and no rejection", cause, err)

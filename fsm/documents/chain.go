@@ -21,6 +21,9 @@ import (
 // document is not a version of the node's own one.
 var ErrUntrusted = errors.New("the ledger's federation document")
 
+// ErrUnrelated is the [ErrUntrusted] for a document that is not a version of the node's own.
+var ErrUnrelated = fmt.Errorf("%w", ErrUntrusted)
+
 // Chain extends a region's chain of federation documents. Its fields are what it needs from the rest of the state
 // machine. Only Own may be nil.
 type Chain struct {
@@ -198,7 +201,7 @@ func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
 	return nil
 }
 
-// CheckLineage returns [ErrUntrusted] unless the federation document doc is a version of c.Own, the one that this node
+// CheckLineage returns [ErrUnrelated] unless the federation document doc is a version of c.Own, the one that this node
 // was configured with and trusts. Without this check, a forged ledger could supply its own forged document.
 func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.Document) error {
 	own := c.Own
@@ -220,7 +223,7 @@ func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.
 	}
 
 	if err != nil {
-		return fmt.Errorf("%w, version %d with digest %x: %w", ErrUntrusted, doc.Version, doc.Digest(), err)
+		return fmt.Errorf("%w, version %d with digest %x: %w", ErrUnrelated, doc.Version, doc.Digest(), err)
 	}
 	return nil
 }

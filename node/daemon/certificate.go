@@ -6,9 +6,11 @@ import (
 	"crypto/tls"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/internal/netutil"
@@ -71,6 +73,23 @@ func readPEM(path string) ([]byte, error) {
 	return os.ReadFile(path) //nolint:gosec // the operator chose the path
 }
 
+// checkOwnerCanRead returns an error if root is checking the configuration of another user's data directory, and that
+// user cannot read a file. A child process tries it, because ACLs and parent directories count too.
+func checkOwnerCanRead(dataDir, file string) error {
+	var dir syscall.Stat_t
+	if os.Geteuid() != 0 || syscall.Stat(dataDir, &dir) != nil || dir.Uid == 0 {
+		return nil //nolint:nilerr // a missing directory has no owner yet
+	}
+
+	probe := exec.Command("test", "-r", file) //nolint:gosec,noctx // the operator chose the path; it returns at once
+	probe.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: dir.Uid, Gid: dir.Gid}}
+	if probe.Run() != nil {
+		return fmt.Errorf("the owner of %s cannot read %s: give the file and its directory to that user's group, "+
+			"and make them readable for it", dataDir, file)
+	}
+	return nil
+}
+
 // tlsConfig returns the TLS configuration of the HTTP API, or nil for plain HTTP. Plain HTTP is only for this machine,
 // unless the operator allows more.
 func (o *Options) tlsConfig() (*tls.Config, error) {
@@ -81,7 +100,8 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 				"can connect to: remove --tls-cert and --tls-key",
 				o.http)
 		}
-		if _, err := f.get(nil); err != nil {
+		_, err := f.get(nil)
+		if err := cmp.Or(err, checkOwnerCanRead(o.dataDir, f.cert), checkOwnerCanRead(o.dataDir, f.key)); err != nil {
 			return nil, usage.Errorf("--tls-cert, --tls-key: %w", err)
 		}
 		return &tls.Config{GetCertificate: f.get, MinVersion: tls.VersionTLS12, NextProtos: []string{"http/1.1"}}, nil

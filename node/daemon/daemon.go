@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
@@ -64,14 +65,15 @@ type Daemon struct {
 // Start starts a node with the given options, and those that [Options.Resolve] adds. With the option init or
 // join, it first makes a data directory if there is none.
 func Start(ctx context.Context, given *Options, program Program) (*Daemon, error) {
+	// A restart does not fix a setting, and the exit code of a usage error tells a service manager so.
 	options, err := given.Resolve()
 	if err != nil {
-		return nil, err
+		return nil, usage.Mark(err)
 	}
 
 	cfg, err := options.Config()
 	if err != nil {
-		return nil, err
+		return nil, usage.Mark(err)
 	}
 
 	daemon := &Daemon{given: given, started: options, valid: options, control: cfg.API.SSO}
@@ -168,6 +170,10 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 		}
 		if errors.Is(err, connect.ErrUnexpectedMultiaddr) {
 			err = p2p.CheckTypedAddress(text)
+		}
+		if err == nil && o.init != "" && cfg.Invitation.Role == grant.Voter {
+			return usage.Errorf("--init creates a region, but this invitation is for a voter of an existing one: " +
+				"remove --init, or the line `init:` from the configuration file")
 		}
 		if err == nil {
 			err = cfg.Invitation.CheckRole(o.invitedRoles()...)

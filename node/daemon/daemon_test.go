@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -41,5 +42,17 @@ func TestCPUProfile_IsWrittenOnStop(t *testing.T) {
 	check.NoError(t, stop())
 	if check.Must(os.Stat(o.cpuProfile)).Size() == 0 {
 		t.Error("the profile is empty")
+	}
+}
+
+func TestStart_InvalidFileIsUsageError(t *testing.T) {
+	for _, text := range []string{"min-free: many", "no-such: 1", "keep: [", "tls-key: key", "embeddings-model: m"} {
+		file := filepath.Join(t.TempDir(), "node.yaml")
+		given := NewOptions()
+		check.NoError(t, os.WriteFile(file, []byte(text), 0o600), given.Flags().Set("config", file))
+
+		if _, err := Start(t.Context(), given, Program{}); !usage.Is(err) {
+			t.Errorf("%q gives %v, want a usage error, after which systemd does not restart the node", text, err)
+		}
 	}
 }

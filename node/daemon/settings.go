@@ -2,10 +2,12 @@ package daemon
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"unicode"
@@ -14,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/datadir"
 )
 
 const (
@@ -264,6 +267,17 @@ func (o *Options) Resolve() (*Options, error) {
 	}
 
 	return resolved, errors.Join(faults...)
+}
+
+// ReadDataDir returns the data directory that a configuration file sets.
+func ReadDataDir(file string) (string, error) {
+	given := NewOptions()
+	_ = given.flags.Set("config", file) // any text is valid
+	resolved, err := given.Resolve()
+	if err != nil {
+		return "", err
+	}
+	return filepath.Clean(cmp.Or(resolved.dataDir, datadir.PackagedDir)), nil
 }
 
 // Example returns a configuration file with all options. All except the data directory are comments.

@@ -216,6 +216,11 @@ func damagedFileError(path string, cause error) error {
 		"For a voter, run `bizra invite voter --replace NAME`", path, cause)
 }
 
+// UnrelatedDocumentError returns an [ErrUnusable] for a federation document that is well-formed, but not the ledger's.
+func (d *DataDir) UnrelatedDocumentError(cause error) error {
+	return fmt.Errorf("%w: %w", ErrUnusable, damagedFileError(d.Path(FileDocument), cause))
+}
+
 func parseIdentity(data []byte) (id Identity, err error) {
 	if err := json.Unmarshal(data, &id); err != nil {
 		return Identity{}, err
@@ -438,3 +443,6 @@ func MirroredRegion(name string) (region string, ok bool) {
 
 // PackagedDir is the data directory of the systemd unit and of the container image.
 const PackagedDir = "/var/lib/bizra"
+
+// PackagedConfig is the configuration file of the systemd unit.
+const PackagedConfig = "/etc/bizra/node.yaml"

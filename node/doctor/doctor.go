@@ -18,6 +18,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
@@ -158,8 +161,37 @@ func (c *checker) reportStopped(dir *datadir.DataDir) {
 		return
 	}
 
+	// Other errors are left to the node's start, which may repair the state, and to `bizra ledger audit`.
+	if err := tryOpenState(dir); errors.Is(err, documents.ErrUnrelated) {
+		c.fail("data-dir", "data-dir-unusable", dir.UnrelatedDocumentError(err).Error(), "")
+		return
+	}
+
 	c.fail("node", "not-running", "not running, so clocks, versions and connections were not checked",
 		"Start the node and run the check again.")
+}
+
+// tryOpenState opens a stopped node's state for reading, which compares its federation document with the ledger's.
+func tryOpenState(dir *datadir.DataDir) (err error) {
+	name := datadir.DirFollow
+	if dir.Votes() {
+		name = datadir.DirState
+	}
+	if _, err := os.Stat(dir.Path(name)); err != nil {
+		return err
+	}
+
+	st, err := pebblestore.Open(dir.Path(name), pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, st.Close()) }()
+
+	machine, err := fsm.Open(st, fsm.Config{Region: dir.Identity.Region, Own: dir.Document})
+	if err != nil {
+		return err
+	}
+	return machine.Close()
 }
 
 func (c *checker) checkOpenFileLimit() {

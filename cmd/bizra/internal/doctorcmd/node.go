@@ -22,9 +22,6 @@ import (
 	"github.com/bizra/bizra/node/doctor"
 )
 
-// packagedConfig is the configuration file of the systemd unit.
-const packagedConfig = "/etc/bizra/node.yaml"
-
 // checkMachine checks what this machine has, if no server's socket responds: a server that is down, else the node
 // that `bizra status` would ask, such as one of `bizra dev`. On a workstation, agent CLIs come before that node.
 func (opts *doctorOptions) checkMachine(cmd *cobra.Command) ([]finding, error) {
@@ -75,8 +72,8 @@ func (opts *doctorOptions) findServer() (found bool) {
 		}
 
 		opts.dataDir = dir
-		if _, err := os.Stat(packagedConfig); err == nil && dir == datadir.PackagedDir {
-			opts.config = packagedConfig
+		if _, err := os.Stat(datadir.PackagedConfig); err == nil && dir == datadir.PackagedDir {
+			opts.config = datadir.PackagedConfig
 		}
 		return true
 	}
