@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"path/filepath"
 	"text/tabwriter"
 	"time"
 
@@ -19,6 +21,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
@@ -66,13 +70,13 @@ operators can see in "bizra federation show". The request expires after 7 days. 
 the node and rerun this command. The region serves only operators until it has been readmitted, you
 have reapplied any lost revocations and erasures, and you have run "bizra region reopen".`,
 		Example: `  bizra region recover --backup /backup/eu
-  bizra region recover --data-dir /var/lib/bizra --operator-key acme-eu-recovery.key`,
+  sudo -u bizra bizra region recover --operator-key acme-eu-recovery.key`,
 		RunE: opts.run,
 	}
 
 	flags := cmd.Flags()
 	flags.StringVar(&opts.dataDir, "data-dir", "", "data directory of a surviving node, or a new directory with "+
-		"--backup (default: that of \"bizra node\")")
+		"--backup (default: that of \"bizra node\" or the packaged service)")
 	flags.StringVar(&opts.backup, "backup", "", "backup `directory` from which to restore attachments and, "+
 		"if it is missing, the ledger")
 	flags.BoolVar(&opts.all, "all", false, "restore every entry in the backup instead of starting from a snapshot")
@@ -93,13 +97,14 @@ have reapplied any lost revocations and erasures, and you have run "bizra region
 
 func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	if !option.IsGiven(cmd, "data-dir") {
-		home, err := servicedir.FindWritable()
-		if err != nil {
+		if opts.dataDir, err = findDataDir(datadir.PackagedConfig); err != nil {
 			return err
 		}
-		opts.dataDir = servicedir.DefaultDataDir(home)
 	}
 	if err := option.Require("data-dir", opts.dataDir, "specify a data directory, or omit the flag"); err != nil {
+		return err
+	}
+	if err := datadir.CheckOwner(opts.dataDir); err != nil { // before a prompt for a passphrase
 		return err
 	}
 	for _, address := range opts.join {
@@ -132,6 +137,22 @@ func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
 
 	progress.finish()
 	return opts.showRecovered(cmd, &recovering.Report)
+}
+
+// findDataDir returns the data directory of this machine's server. Like `bizra doctor`, it prefers a node in the user's
+// home to the packaged service, whose configuration file is config.
+func findDataDir(config string) (string, error) {
+	home, err := servicedir.FindWritable()
+	own := servicedir.DefaultDataDir(home)
+	if cli.FileExists(filepath.Join(own, datadir.FileNode)) || !cli.FileExists(config) {
+		return own, err
+	}
+
+	dir, err := daemon.ReadDataDir(config)
+	if errors.Is(err, fs.ErrPermission) {
+		return "", fmt.Errorf("%w: run the command with `sudo -u bizra`, or specify --data-dir", err)
+	}
+	return dir, err
 }
 
 // loadConfig opens the keys and the files that the flags name.
@@ -331,17 +352,6 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		generation = ""
 	}
 
-	start := "bizra node"
-	if option.IsGiven(cmd, "data-dir") {
-		start += " --data-dir " + format.Shell(opts.dataDir)
-	}
-	if report.First > 0 && opts.backup != "" {
-		start += " --archive " + format.Shell(opts.backup)
-	}
-	for _, address := range opts.join {
-		start += " --join " + format.Shell(address)
-	}
-
 	return cli.Show(cmd, result, func(w io.Writer) {
 		fmt.Fprintf(w, "Recovered region %s%s with %s; its only voter is %s.\n",
 			report.Region, generation, describe.Entries(report.Entries), report.Survivor)
@@ -355,7 +365,7 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 			fmt.Fprintf(w, "The backup still contains attachments that were later erased: %s.\n", report.EraseError)
 		}
 
-		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n", format.Command(start))
+		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n", opts.describeStart(cmd, report))
 
 		var steps []string
 		if result.Fingerprint != "" {
@@ -369,4 +379,27 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 			fmt.Fprintf(w, "%d. %s\n", i+2, step)
 		}
 	})
+}
+
+// describeStart says how to start the recovered node.
+func (opts *recoverOptions) describeStart(cmd *cobra.Command, report *recovery.Report) string {
+	var flags, settings string
+	add := func(name, value string) {
+		flags += " --" + name + " " + format.Shell(value)
+		settings += fmt.Sprintf("set `%s: %s` in %s, then ", name, value, datadir.PackagedConfig)
+	}
+	if report.First > 0 && opts.backup != "" {
+		add("archive", opts.backup)
+	}
+	for _, address := range opts.join {
+		add("join", address)
+	}
+
+	if dir, err := daemon.ReadDataDir(datadir.PackagedConfig); err == nil && dir == filepath.Clean(opts.dataDir) {
+		return settings + format.Command("sudo systemctl enable --now bizra")
+	}
+	if option.IsGiven(cmd, "data-dir") {
+		flags = " --data-dir " + format.Shell(opts.dataDir) + flags
+	}
+	return format.Command("bizra node" + flags)
 }
