@@ -221,6 +221,7 @@ func requestFor(s *server, pattern string, ids []string) (method, target string)
 	operator := testSender{socket: true}
 	wildcard := regexp.MustCompile(`\{[a-z.]+\}`)
 	method = http.MethodGet
+	pattern = strings.Replace(pattern, "{source}/{result}", "node/passed", 1)
 
 	// The name of alice's session, the digest and the index of her steps, two tiles, and a number.
 	for _, id := range []string{ids[0], ids[1], ids[4], "000.p/6", "0/000.p/6", "2"} {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const metricsPath = "/metrics"
@@ -27,6 +28,7 @@ type metrics struct {
 	events        *prometheus.CounterVec // kind
 	streamsClosed prometheus.Counter
 	lastBackup    prometheus.Gauge
+	lastAudit     *prometheus.GaugeVec // source, result
 
 	mu         sync.Mutex
 	unrecorded map[string]int64 // rejected proofs that got no entry, by the name of their code
@@ -72,6 +74,10 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 			"Event streams closed because the client was too slow or had disconnected."),
 		lastBackup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds",
 			"Time at which bizra ledger backup last reported an up-to-date backup, or 0 if it has not since startup."),
+		lastAudit: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "bizra_audit_timestamp_seconds",
+			Help: "Time of the last bizra ledger audit --report, by source and result, or 0 if none since startup.",
+		}, []string{"source", "result"}),
 	}
 
 	// Each known series starts at zero, or rate() would miss its first event.
@@ -83,6 +89,11 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 		all.rejected.WithLabelValues(limit)
 	}
 
+	for _, source := range []string{wire.AuditOfNode, wire.AuditOfBackup} {
+		all.lastAudit.WithLabelValues(source, wire.AuditPassed)
+		all.lastAudit.WithLabelValues(source, wire.AuditFailed)
+	}
+
 	for _, kind := range eventKinds() {
 		all.events.WithLabelValues(kind)
 	}
@@ -90,7 +101,7 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 	var errs []error
 	for _, c := range []prometheus.Collector{
 		all.requests, all.seconds, all.proofs, all.rejected, all.panics, all.inFlight, all.waiting, all.events,
-		all.lastBackup, all.streamsClosed,
+		all.lastBackup, all.lastAudit, all.streamsClosed,
 	} {
 		errs = append(errs, registry.Register(c))
 	}

@@ -354,6 +354,18 @@ func (s *Server) ledgerRoutes() []route {
 			responseTypes: inJSON(struct{}{}),
 			handle:        s.reportBackup,
 		},
+		{
+			method:  http.MethodPost,
+			path:    "/v1/audits/{source}/{result}",
+			role:    auth.Reader,
+			summary: "Report an audit for the metrics; only operators and the reader named `backup` may",
+			params: []param{
+				{in: inPath, name: "source", choices: []string{wire.AuditOfNode, wire.AuditOfBackup}},
+				{in: inPath, name: "result", choices: []string{wire.AuditPassed, wire.AuditFailed}},
+			},
+			responseTypes: inJSON(struct{}{}),
+			handle:        s.reportAudit,
+		},
 		get(auth.Agent, "/checkpoint", "Get the latest certificate, as specified by c2sp.org/tlog-tiles", "",
 			s.getCheckpoint).
 			withMediaType(mediaNote).withErrors(http.StatusNotFound),

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"filippo.io/torchwood"
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/internal/format"
@@ -206,20 +207,29 @@ func (s *Server) withBulkReadSlot(r *http.Request, c Consistency, read func(v vi
 // reportBackup handles POST /v1/backups. It records in a metric that `bizra ledger backup` has brought a backup up to
 // date.
 func (s *Server) reportBackup(r *http.Request, _ args) (*reply, error) {
+	return recordReport(r, s.metrics.lastBackup)
+}
+
+// reportAudit handles POST /v1/audits/{source}/{result}, which `bizra ledger audit --report` sends.
+func (s *Server) reportAudit(r *http.Request, a args) (*reply, error) {
+	return recordReport(r, s.metrics.lastAudit.WithLabelValues(a["source"], a["result"]))
+}
+
+// recordReport sets a metric to the current time, if the sender may report backups and audits.
+func recordReport(r *http.Request, timestamp prometheus.Gauge) (*reply, error) {
 	// The request has no signature and may need no token, so a form on another website could send it.
 	if http.NewCrossOriginProtection().Check(r) != nil {
-		return nil, failf(http.StatusForbidden,
-			"Backups cannot be reported from a website. Run `bizra ledger backup --out DIR`.")
+		return nil, failf(http.StatusForbidden, "Backups and audits cannot be reported from a website.")
 	}
 
-	// A report silences the alert for missing backups, so not every reader may send one.
+	// A report silences an alert, so not every reader may send one.
 	who, hasCredential := principalOf(r).Identity()
 	if hasCredential && who.Role < auth.Operator && who.Name != wire.BackupReporter {
-		return nil, failf(http.StatusForbidden, "Only operators and the reader named %[1]q can report a backup. "+
-			"Ask an operator of the region to run `bizra access token --name %[1]s --role reader`.",
+		return nil, failf(http.StatusForbidden, "Only operators and the reader named %[1]q can report a backup or an "+
+			"audit. Ask an operator of the region to run `bizra access token --name %[1]s --role reader`.",
 			wire.BackupReporter)
 	}
 
-	s.metrics.lastBackup.SetToCurrentTime()
+	timestamp.SetToCurrentTime()
 	return jsonReply(struct{}{}, nil)
 }

@@ -347,3 +347,27 @@ func TestReportBackup_RequiresOperatorOrBackupReader(t *testing.T) {
 		}
 	}
 }
+
+func TestReportAudit_SetsOnlyItsOwnSeries(t *testing.T) {
+	cfg, secrets := configWithTokens()
+	s, _ := newServer(t, &fakeBackend{}, cfg)
+	for _, c := range []struct {
+		token, path string
+		want        int
+	}{
+		{secrets[auth.Reader], "node/passed", http.StatusForbidden},
+		{backupToken, "disk/passed", http.StatusBadRequest},
+		{backupToken, "node/failed", http.StatusOK},
+	} {
+		if w := (visitor{token: c.token}).send(s, http.MethodPost, "/v1/audits/"+c.path, ""); w.Code != c.want {
+			t.Errorf("%s gets %d %s, want %d", c.path, w.Code, w.Body, c.want)
+		}
+	}
+
+	metrics := visitor{token: backupToken}.send(s, http.MethodGet, "/metrics", "").Body.String()
+	for _, want := range []string{`{result="failed",source="node"} 1`, `{result="passed",source="node"} 0`} {
+		if !strings.Contains(metrics, "bizra_audit_timestamp_seconds"+want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
+}

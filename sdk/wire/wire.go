@@ -275,8 +275,16 @@ type Agents struct {
 	Next   string  `json:"next,omitempty"`
 }
 
-// BackupReporter is the name of the only reader that may report a backup to a node.
+// BackupReporter is the name of the only reader that may report a backup or an audit to a node.
 const BackupReporter = "backup"
+
+// The sources and the results of an audit that is reported to a node.
+const (
+	AuditOfNode   = "node"
+	AuditOfBackup = "backup"
+	AuditPassed   = "passed"
+	AuditFailed   = "failed"
+)
 
 // Policy holds the active constitution and the policy_hash that proofs must include.
 type Policy struct {

@@ -299,6 +299,13 @@ func (c *Client) ReportBackup(ctx context.Context, token string) error {
 	return err
 }
 
+// ReportAudit tells the node the result of an audit, for its metrics. See [wire.AuditOfNode] for the values.
+func (c *Client) ReportAudit(ctx context.Context, source, result, token string) error {
+	req := request{method: http.MethodPost, path: "/v1/audits/" + source + "/" + result, token: token}
+	_, err := c.readRaw(ctx, "report audit", req, wire.MediaJSON)
+	return err
+}
+
 // Stale returns a client for the same nodes with [Config.Stale] set. Closing either client closes the idle connections
 // of both.
 func (c *Client) Stale() *Client {

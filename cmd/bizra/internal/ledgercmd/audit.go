@@ -35,6 +35,7 @@ type auditOptions struct {
 
 	calls      bool
 	csv        bool
+	report     bool
 	federation string
 	dir        string
 	backup     string
@@ -70,6 +71,10 @@ checked, or if the source has lost inputs or did not supply arguments required f
 a filter has a name or an effect that occurs in neither the ledger nor its constitutions. It is 8 if
 the ledger is valid, but the input of a call does not confirm the analysis that the leader recorded.
 
+With --report, the audit looks for damage, and reports its result for the node's alerts. A voter that
+finds damage stops, so a node is audited only if its region is healthy and has a voter to spare. An
+analysis that is not confirmed is no damage, and does not change the exit code.
+
 With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state,
 sessions and attachments without modifying them, and exits with 1 on any error.`,
 		Example: `  bizra ledger audit --agent support-bot --effect money
@@ -92,6 +97,9 @@ sessions and attachments without modifying them, and exits with 1 on any error.`
 	opts.AddRowFilterFlags(cmd)
 	cmd.Flags().BoolVar(&opts.calls, "calls", false, "list calls even if no filter is set")
 	cmd.Flags().BoolVar(&opts.csv, "csv", false, "list the calls as CSV")
+	cmd.Flags().BoolVar(&opts.report, "report", false, "record the result in the node's metrics, for a scheduled check")
+	cmd.MarkFlagsMutuallyExclusive("report", "progress-dir")
+	cmd.MarkFlagsMutuallyExclusive("report", "data-dir")
 	option.AddCheck(cmd, func() error { return opts.checkFlags(cmd) })
 	return cmd
 }
@@ -147,7 +155,14 @@ type auditReport struct {
 	ReplayedFrom int64 `json:"replayed_from,omitempty"`
 }
 
-func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
+func (opts *auditOptions) run(cmd *cobra.Command, _ []string) error {
+	if opts.report {
+		return opts.auditAndReport(cmd)
+	}
+	return opts.audit(cmd)
+}
+
+func (opts *auditOptions) audit(cmd *cobra.Command) (err error) {
 	if opts.disk.dataDir != "" && !opts.listsCalls() {
 		return opts.disk.run(cmd)
 	}
@@ -176,6 +191,13 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	cfg.Progress = bar.SetTotal
 	report, contents, err := recovery.Audit(cmd.Context(), opts.dir, cfg)
 	bar.Finish()
+
+	if opts.report && contents != nil && (err != nil || report.MissingInputs.Count > 0) {
+		if contents, err = checkIdleBackup(cmd.Context(), opts.backup); err == nil {
+			report.MissingInputs = contents.Inputs
+			err = contents.Err()
+		}
+	}
 	return showAudit(cmd, &report, contents, cfg.Document, err)
 }
 
