@@ -54,6 +54,7 @@ archives:
       - deploy/monitoring/alerts.yaml # the manual links to these paths
       - deploy/monitoring/dashboards/*.json
       - deploy/systemd/*.service
+      - deploy/systemd/*.timer
       - src: dist-files/completions/*
         dst: completions
       - src: dist-files/man/*
@@ -84,6 +85,10 @@ nfpms:
         dst: /usr/lib/systemd/system/bizra.service
       - src: deploy/systemd/bizra-backup.service
         dst: /usr/lib/systemd/system/bizra-backup.service
+      - src: deploy/systemd/bizra-audit.service
+        dst: /usr/lib/systemd/system/bizra-audit.service
+      - src: deploy/systemd/bizra-audit@.timer
+        dst: /usr/lib/systemd/system/bizra-audit@.timer
       - src: deploy/monitoring/alerts.yaml
         dst: /usr/share/bizra/monitoring/alerts.yaml
       - src: deploy/monitoring/dashboards/*.json

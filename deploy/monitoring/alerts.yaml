@@ -162,6 +162,34 @@ groups:
           summary: "Region {{ $labels.region }} has not completed a backup in several hours."
           runbook: docs/cluster/backup.md#the-backup-is-old
 
+      - alert: BizraAuditFailed
+        # The audit of a backup may report to any voter.
+        expr: |
+          bizra_audit_timestamp_seconds{source="node", result="failed"}
+            > ignoring (result) bizra_audit_timestamp_seconds{result="passed"}
+          or max by (region, source) (bizra_audit_timestamp_seconds{source="backup", result="failed"})
+            > max by (region, source) (bizra_audit_timestamp_seconds{result="passed"})
+        labels: {severity: warning}
+        annotations:
+          summary: "The weekly audit of {{ or $labels.instance $labels.source }} in region {{ $labels.region }} has failed."
+          runbook: docs/cluster/runbooks.md#the-weekly-check-fails-or-is-overdue
+
+      - alert: BizraAuditOverdue
+        # This is pending between two audits. Unlike a long lookback, that gives a new voter a week, and works with any
+        # retention of Prometheus. Only voters have a term, and only their name outlives a pod.
+        expr: |
+          time() - max by (region, source, node) (max_over_time((
+            bizra_audit_timestamp_seconds{source="node", result="passed"}
+              * on (region, instance) group_left (node) bizra_node_info
+              and on (region, instance) bizra_raft_term > 0
+            or bizra_audit_timestamp_seconds{source="backup", result="passed"}
+          )[1d:5m])) > 3600
+        for: 8d
+        labels: {severity: warning}
+        annotations:
+          summary: "No audit of {{ or $labels.node $labels.source }} in region {{ $labels.region }} has passed in eight days."
+          runbook: docs/cluster/runbooks.md#the-weekly-check-fails-or-is-overdue
+
       - alert: BizraLakeBehind
         # The exporter is too slow, failing or down. An exporter that cannot reach the region does not see that the ledger has grown.
         expr: |

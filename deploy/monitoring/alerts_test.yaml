@@ -278,6 +278,60 @@ tests:
         exp_samples:
           - {labels: '{alertname="BizraBackupOld", region="eu"}', value: 1}
 
+  - name: audits fail until a later one passes
+    interval: 1m
+    input_series:
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="a", source="node", result="failed"}', values: '0x4 300x20'}
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="a", source="node", result="passed"}', values: '0x14 900x10'}
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="a", source="backup", result="failed"}', values: '0x4 300x20'}
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="a", source="backup", result="passed"}', values: '0x25'}
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="b", source="backup", result="passed"}', values: '0x14 900x10'} # another voter
+      - {series: 'bizra_audit_timestamp_seconds{region="us", instance="c", source="node", result="failed"}', values: '0x25'}
+      - {series: 'bizra_audit_timestamp_seconds{region="us", instance="c", source="node", result="passed"}', values: '0x25'} # not audited yet
+    promql_expr_test:
+      - expr: group by (alertname, region, instance, node, source) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="BizraAuditFailed", region="eu", instance="a", source="node"}', value: 1}
+          - {labels: '{alertname="BizraAuditFailed", region="eu", source="backup"}', value: 1}
+      - expr: group by (alertname, region, instance, node, source) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: audits are overdue
+    interval: 5m # a day has 288 samples
+    input_series:
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="a", source="node", result="passed"}', values: '0x2700'} # never audited
+      - {series: 'bizra_node_info{region="eu", instance="a", node="eu-1"}', values: '1x2700'}
+      - {series: 'bizra_raft_term{region="eu", instance="a"}', values: '1x2700'}
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="b", source="node", result="passed"}', values: '0x288 86400x2412'} # audited once
+      - {series: 'bizra_node_info{region="eu", instance="b", node="eu-2"}', values: '1x2700'}
+      - {series: 'bizra_raft_term{region="eu", instance="b"}', values: '1x2700'}
+      - {series: 'bizra_audit_timestamp_seconds{region="us", instance="c", source="node", result="passed"}', values: '0x2016 604800x12 0x672'} # audited, then restarted
+      - {series: 'bizra_node_info{region="us", instance="c", node="us-1"}', values: '1x2700'}
+      - {series: 'bizra_raft_term{region="us", instance="c"}', values: '1x2700'}
+      - {series: 'bizra_audit_timestamp_seconds{region="us", instance="d", source="node", result="passed"}', values: '0x2700'} # a read replica
+      - {series: 'bizra_node_info{region="us", instance="d", node="reports"}', values: '1x2700'}
+      - {series: 'bizra_raft_term{region="us", instance="d"}', values: '0x2700'}
+      - {series: 'bizra_audit_timestamp_seconds{region="eu", instance="a", source="backup", result="passed"}', values: '0x2700'}
+      - {series: 'bizra_audit_timestamp_seconds{region="us", instance="c", source="backup", result="passed"}', values: '0x2016 604800x684'}
+      - {series: 'bizra_audit_timestamp_seconds{region="us", instance="d", source="backup", result="passed"}', values: '0x2700'} # has no backup
+    promql_expr_test:
+      - expr: group by (alertname, region, instance, node, source) (ALERTS{alertstate="firing"})
+        eval_time: 7d23h
+        exp_samples: []
+      - expr: group by (alertname, region, instance, node, source) (ALERTS{alertstate="firing"})
+        eval_time: 8d2h
+        exp_samples:
+          - {labels: '{alertname="BizraAuditOverdue", region="eu", node="eu-1", source="node"}', value: 1}
+          - {labels: '{alertname="BizraAuditOverdue", region="eu", source="backup"}', value: 1}
+      - expr: group by (alertname, region, instance, node, source) (ALERTS{alertstate="firing"})
+        eval_time: 9d2h
+        exp_samples:
+          - {labels: '{alertname="BizraAuditOverdue", region="eu", node="eu-1", source="node"}', value: 1}
+          - {labels: '{alertname="BizraAuditOverdue", region="eu", node="eu-2", source="node"}', value: 1}
+          - {labels: '{alertname="BizraAuditOverdue", region="eu", source="backup"}', value: 1}
+
   - name: lakes are behind
     interval: 1m
     input_series:

@@ -10,6 +10,7 @@ if [ ! -e /var/lib/bizra/node.key ]; then
 	echo "Add one line to /etc/bizra/node.yaml: 'init: acme/eu' on the first server, or 'join: CODE' on the others."
 	echo "Then run 'systemctl enable --now bizra'. Run 'journalctl -u bizra' to see what the server is waiting for."
 	echo "For backups, mount a disk at /var/backups/bizra on one voter, and run 'systemctl enable --now bizra-backup'."
+	echo "For a weekly check, run 'systemctl enable --now bizra-audit@Mon.timer', with another day on each voter."
 fi
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload

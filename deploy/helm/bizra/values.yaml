@@ -29,6 +29,12 @@ backup:
   dir: ledger # directory on that volume; choose a new one if a recovery lost entries that the backup contains
   storage: {size: 50Gi, className: "", accessMode: ReadWriteOnce}
 
+# Checks each voter and the backup for damage once a week, each on its own day (see docs/cluster/backup.md).
+audit:
+  enabled: true
+  hour: 1
+  storage: {size: 50Gi, className: ""} # a temporary volume for each check, with 2 GB per million entries ever recorded
+
 # How long voters retain entries, such as 90d (see docs/cluster/retention.md). Read replicas use the constitution's history_days.
 keep: all
 # With `backup`, voters delete only entries that are on the backup volume. All voters mount it, so its accessMode must be ReadWriteMany.

@@ -43,6 +43,7 @@ networkPolicy: {clients: [{namespaceSelector: {matchLabels: {a: b}}}]}
 serviceMonitor: {enabled: true, labels: {release: prometheus}}
 prometheusRule: {enabled: true, labels: {release: prometheus}}
 accessSecret: access
+audit: {hour: 4, storage: {size: 1Ti, className: fast}}
 readReplicas: {count: 2, max: 3, cpu: 50}
 lake: {enabled: true, storage: {size: 1Ti, className: fast}, envSecret: s3, options: {a.b: c}, serviceAccountName: lake}
 `
@@ -175,6 +176,49 @@ func TestChart_VotersMountArchiveReadOnly(t *testing.T) {
 	const options = "--keep=90d --archive=/var/lib/archive/ledger"
 	if !slices.ContainsFunc(voter.VolumeMounts, isArchive) || !strings.Contains(strings.Join(voter.Args, " "), options) {
 		t.Errorf("a voter has %v and %v, want %s and a read-only archive", voter.Args, voter.VolumeMounts, options)
+	}
+}
+
+func TestChart_AuditsEachVoterOnItsOwnDay(t *testing.T) {
+	objects := render(t, "voters: 5")
+	schedules := map[string]bool{}
+	for _, name := range []string{"0", "1", "2", "3", "4", "backup"} {
+		job := object[*batchv1.CronJob](t, objects, "CronJob acme-audit-"+name)
+		schedules[job.Spec.Schedule] = true
+
+		wantArgs, voter := "ledger audit --report", name
+		if name == "backup" {
+			wantArgs, voter = wantArgs+" --backup=/backup/ledger", "0"
+		}
+		audit := job.Spec.JobTemplate.Spec.Template.Spec.Containers[0]
+		if got := strings.Join(audit.Args, " "); got != wantArgs {
+			t.Errorf("%s runs %q, want %q", job.Name, got, wantArgs)
+		}
+		want := corev1.EnvVar{Name: "BIZRA_NODE", Value: "https://acme-" + voter + ".acme-nodes:8420"}
+		if !slices.Contains(audit.Env, want) {
+			t.Errorf("%s has the environment %v, want %v", job.Name, audit.Env, want)
+		}
+	}
+	if len(schedules) != 6 {
+		t.Errorf("the schedules are %v, want six different ones", schedules)
+	}
+}
+
+func TestChart_OmitsAuditsThatCannotPass(t *testing.T) {
+	for values, want := range map[string][]string{
+		"{voters: 1, backup: {enabled: false}}": {"0"},
+		"{keep: 90d, archive: none}":            {"backup"},
+		"audit: {enabled: false}":               nil,
+	} {
+		var got []string
+		for key := range render(t, values) {
+			if subject, isAudit := strings.CutPrefix(key, "CronJob acme-audit-"); isAudit {
+				got = append(got, subject)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("with the values %q, the chart audits %v, want %v", values, got, want)
+		}
 	}
 }
 

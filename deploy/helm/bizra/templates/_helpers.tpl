@@ -46,6 +46,18 @@ securityContext:
 {{- end }}
 {{- end }}
 
+{{- /* A backup and its audit run at the same time, and a ReadWriteOnce volume allows that only on one machine. */}}
+{{- define "bizra.nearBackup" -}}
+affinity:
+  podAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels: {app.kubernetes.io/instance: {{ .Release.Name }}, bizra/volume: backup}
+{{- end }}
+
 {{- define "bizra.container" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}

@@ -15,9 +15,12 @@ spec:
       activeDeadlineSeconds: 21600 # a pod that cannot start must not block all later ones
       template:
         metadata:
-          labels: {{- include "bizra.task" . | nindent 12 }}
+          labels:
+            {{- include "bizra.task" . | nindent 12 }}
+            bizra/volume: backup
         spec:
           {{- include "bizra.pod" . | nindent 10 }}
+          {{- include "bizra.nearBackup" . | nindent 10 }}
           automountServiceAccountToken: false
           restartPolicy: Never
           containers:
