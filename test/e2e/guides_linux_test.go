@@ -88,9 +88,20 @@ type hostStep struct {
 
 func (s hostStep) resumes() bool { return strings.HasPrefix(s.command, "#") }
 
+// serviceStart matches the commands that start the packaged service, with the setting that they may add first.
+var serviceStart = regexp.MustCompile(`(?m)^(?:\S+ echo '(\w+): (.*)' >> /etc/bizra/node.yaml\n)?` +
+	`(\S+) systemctl enable --now bizra\n\S+ journalctl -fu bizra$`)
+
+// withoutPackages translates commands as "Run without the packages" in operations.md says, because these hosts have no
+// systemd. `make check-release FLAGS=deb` runs the restore as written.
+func withoutPackages(block string) string {
+	block = serviceStart.ReplaceAllString(block, "$3 bizra node --$1 $2")
+	return strings.NewReplacer(" -- \n", "\n", "sudo -u bizra ", "", "/var/backups/bizra", "backup/eu").Replace(block)
+}
+
 func parseHostSteps(markdown string) (steps []hostStep) {
 	for _, block := range hostsBlock.FindAllStringSubmatch(markdown, -1) {
-		for line := range strings.Lines(block[1]) {
+		for line := range strings.Lines(withoutPackages(block[1])) {
 			line = strings.TrimSpace(line)
 			if prompt := hostsPrompt.FindStringSubmatch(line); prompt != nil {
 				steps = append(steps, hostStep{host: prompt[1], command: prompt[2]})

@@ -11,13 +11,13 @@ suite=trixie python=3.13 # Debian 13, and the version of its Python
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/bizra/release
 
 # What each part adds to the smallest Debian: only what its user must have anyway.
-declare -A needs=([archive]='' [deb]='systemd dbus' [rpm]=rpm [wheel]=python3-venv [npm]=npm [images]='podman crun uidmap')
+declare -A needs=([archive]='' [deb]='systemd dbus sudo openssl' [rpm]=rpm [wheel]=python3-venv [npm]=npm [images]='podman crun uidmap')
 
 # The containers see this folder as /release.
 files=$(mktemp -d)
 trap 'rm -rf "$files"' EXIT
 find dist -maxdepth 1 -type f -exec cp -t "$files" {} +
-cp --parents docs/install.md sdk/{python,typescript}/README.md "$files"
+cp --parents docs/install.md docs/cluster/{backup,operations}.md sdk/{python,typescript}/README.md "$files"
 cp test/release/inside.sh "$files"
 
 # container FOLDER ARGUMENT… works on a host without a running systemd, too. There, /run may be on a disk, which nspawn does not expect.

@@ -14,7 +14,7 @@ fail() {
 
 # block FILE HEADING LANGUAGE prints the first block of code in that language after a heading.
 block() {
-	sed -n "/^## $2\$/,\$p" "/release/$1" | awk -v start='```'"$3" '
+	sed -n "/^###* $2\$/,\$p" "/release/$1" | awk -v start='```'"$3" '
 		inside && $0 == "```" {inside = 0}
 		inside {print}
 		$0 == start && !found {inside = found = 1}
@@ -167,7 +167,116 @@ use_images() {
 	expect 'invariants +all [0-9]+ held' "${run[@]}" localhost/bizra-sim --nodes 40 --html=
 }
 
+# as_written FILE HEADING runs the first block of shell commands in a section of a cluster guide.
+as_written() {
+	local commands
+	commands=$(block "docs/cluster/$1" "$2" sh)
+	echo "\$ $commands"
+	eval "$commands"
+}
+
+# audit_metrics prints the results that audits have reported to the service.
+audit_metrics() {
+	local token
+	token=$(as_ada bizra access token --name "metrics-$RANDOM" --role agent 2>/dev/null)
+	exec 3<>/dev/tcp/127.0.0.1/8420
+	printf 'GET /metrics HTTP/1.0\r\nHost: 127.0.0.1\r\nAuthorization: Bearer %s\r\n\r\n' "$token" >&3
+	sed -En 's/^bizra_audit_timestamp_seconds.result="(.*)",source="(.*)". [1-9].*/\2 \1/p' <&3 | sort | paste -sd ,
+}
+
+# add_voter NAME PORT starts another voter, as a transient unit.
+add_voter() {
+	local line
+	line=$(as_ada timeout 5 bizra invite voter --name "$1" 2>&1 | grep -Eom 1 'bz1[[:graph:]]+') || true
+	systemd-run --quiet --unit "$1" bizra node --join "$line" --data-dir "/srv/$1" --listen "127.0.0.1:$2" --http ''
+	expect 'is now a voter' as_ada bizra access accept "$1" --yes
+}
+
+check_weekly_audit() {
+	as_written backup.md 'Schedule a weekly check'
+	expect 'Mon .*bizra-audit.service' systemctl list-timers 'bizra-audit@*'
+
+	# The only voter is skipped, which is no result.
+	status=1 expect '' systemctl start bizra-audit
+	await 'skipped the audit of eu-1' journalctl -u bizra-audit
+	expect '^backup passed$' audit_metrics
+
+	add_voter second 4421
+	add_voter third 4422
+	await healthy bizra status
+	expect '' systemctl start bizra-audit
+	expect '^backup passed,node passed$' audit_metrics
+
+	systemctl stop bizra-backup
+	local tile=(/var/backups/bizra/tile/entries/000.p/*)
+	cp -p "${tile[0]}" /root/tile
+	echo damage >"${tile[0]}"
+	status=1 expect '' systemctl start bizra-audit
+	expect '^backup failed,backup passed,node passed$' audit_metrics
+	cp -p /root/tile "${tile[0]}"
+}
+
+# check_restore loses every voter, and follows the guide on a server with only the package.
+check_restore() {
+	expect '' as_ada bizra session step before --command true
+	expect '' sudo -u bizra bizra ledger backup --out /var/backups/bizra
+	systemctl disable --now bizra
+	systemctl stop second third
+	find /var/lib/bizra -mindepth 1 -delete
+	sed -i '/^init:/d' /etc/bizra/node.yaml
+	chown -R root: /var/backups/bizra
+
+	cd /root
+	cp "$(find ~ada -name acme-eu-recovery.key)" ~ada/.bizra/contexts/*/federation.json .
+	local heading='Restore a region from a backup' recover
+	recover=$(block docs/cluster/backup.md "$heading" 'console hosts' | sed -n 's/^new\$ //p')
+	status=1 expect 'sudo -u bizra' ${recover#sudo -u bizra } --yes
+	as_written backup.md "$heading"
+	expect 'Recovered region eu.*systemctl enable --now bizra' $recover --yes
+
+	systemctl enable --now bizra
+	await 'listening eu-restored /ip4/[[:graph:]]+' journalctl -u bizra
+	expect '' as_ada bizra login --node "$(await '/ip4/127.0.0.1/tcp/[^"]+' bizra status --json)"
+	expect 'open again' as_ada bizra region reopen --yes
+	expect '' as_ada bizra bundle --session before --out before.json
+	systemctl restart bizra-backup
+	await 'region eu of acme' journalctl -u bizra-backup --invocation 0
+	cd /release
+}
+
+# expect_stopped STATUS ADVICE restarts the service, which must stay down, and asks the doctor.
+expect_stopped() {
+	systemctl restart bizra
+	await '^failed$' systemctl is-active bizra
+	expect "^$1\$" systemctl show --value --property ExecMainStatus bizra
+	await "$2" journalctl -u bizra --invocation 0
+	status=1 expect "$2" bizra doctor
+}
+
+check_invalid_files() {
+	cd /root
+	cp -p /etc/bizra/node.yaml /var/lib/bizra/federation.json .
+	echo 'min-free: many' >>/etc/bizra/node.yaml
+	expect_stopped 2 'must be an integer'
+	cp -p node.yaml /etc/bizra
+
+	sed -i 's/"refusals_per_minute":60/"refusals_per_minute":61/' /var/lib/bizra/federation.json
+	expect_stopped 6 'federation.json is damaged'
+	cp -p federation.json /var/lib/bizra
+
+	expect '' openssl req -x509 -newkey ed25519 -nodes -subj /CN=eu -days 90 -out tls.crt -keyout tls.key
+	block docs/cluster/operations.md 'Enable TLS (HTTPS)' yaml >>/etc/bizra/node.yaml
+	cp tls.crt tls.key /etc/bizra
+	status=1 expect 'cannot read /etc/bizra/tls.key' bizra node --check-config --config /etc/bizra/node.yaml
+	status=1 expect 'cannot read /etc/bizra/tls.key' bizra doctor
+	as_written operations.md 'Enable TLS (HTTPS)'
+	as_written operations.md 'Run as a systemd service'
+	await 'listening [^ ]+ [^ ]+ https://' journalctl -u bizra
+	cd /release
+}
+
 check_deb() {
+	export HOME=/root # a service has none
 	DEBIAN_FRONTEND=noninteractive follow 'Debian and Red Hat' apt | cat # without a progress bar
 	expect '' ls /usr/share/doc/bizra/{THIRD_PARTY_NOTICES,docs/cluster/operations.md} /usr/share/man/man1/bizra-node.1
 	expect '' ls /usr/share/{bizra,doc/bizra/deploy}/monitoring/{alerts.yaml,dashboards/system-health.json}
@@ -185,12 +294,18 @@ check_deb() {
 	await 'region eu of acme: [0-9]+ entr(y|ies)' journalctl -u bizra-backup
 	expect valid runuser --user bizra -- bizra ledger audit --backup /var/backups/bizra
 
+	check_weekly_audit
+	check_restore
+	check_invalid_files
+
 	# An upgrade keeps the region, and a removal keeps its data.
 	expect '' dpkg --install ./*_"$(dpkg --print-architecture)".deb
 	await 'operator +.*active' as_ada bizra access list
 	expect '' dpkg --remove bizra
 	expect '^inactive$' systemctl show --value --property ActiveState bizra
 	expect '^inactive$' systemctl show --value --property ActiveState bizra-backup
+	expect '^inactive$' systemctl show --value --property ActiveState bizra-audit@Mon.timer
+	status=1 expect '' test -L /etc/systemd/system/timers.target.wants/bizra-audit@Mon.timer
 	expect '' ls /var/lib/bizra/node.key
 }
 
