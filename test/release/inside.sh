@@ -209,11 +209,11 @@ check_weekly_audit() {
 
 	systemctl stop bizra-backup
 	local tile=(/var/backups/bizra/tile/entries/000.p/*)
-	cp -p "${tile[0]}" /root/tile
+	cp -p "${tile[0]}" ~/tile
 	echo damage >"${tile[0]}"
 	status=1 expect '' systemctl start bizra-audit
 	expect '^backup failed,backup passed,node passed$' audit_metrics
-	cp -p /root/tile "${tile[0]}"
+	cp -p ~/tile "${tile[0]}"
 }
 
 # check_restore loses every voter, and follows the guide on a server with only the package.

@@ -87,7 +87,7 @@ func TestAwaitVoterChange_OutlastsHandoverOfLeavingVoter(t *testing.T) {
 
 		synctest.Wait()
 		status = wire.Status{Voters: []wire.VoterStatus{{NodeKey: "old"}}}
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		synctest.Wait()
 		if len(done) > 0 {
 			t.Error("the wait ended while the old voter was still in the Raft configuration")

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/doctor"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -193,7 +194,7 @@ func (opts *auditOptions) audit(cmd *cobra.Command) (err error) {
 	bar.Finish()
 
 	if opts.report && contents != nil && (err != nil || report.MissingInputs.Count > 0) {
-		if contents, err = checkIdleBackup(cmd.Context(), opts.backup); err == nil {
+		if contents, err = doctor.CheckIdleBackup(cmd.Context(), opts.backup); err == nil {
 			report.MissingInputs = contents.Inputs
 			err = contents.Err()
 		}

@@ -1,27 +1,15 @@
 package ledgercmd
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
-	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/doctor"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/backup"
 )
-
-// scratchBytesPerEntry is about twice what a replay needs, because the voter may use the same disk.
-const scratchBytesPerEntry = 2 << 10
 
 // auditAndReport runs an audit, and records its result in the node's metrics. A skipped audit has no result.
 func (opts *auditOptions) auditAndReport(cmd *cobra.Command) error {
@@ -39,67 +27,16 @@ func (opts *auditOptions) auditAndReport(cmd *cobra.Command) error {
 	source := wire.AuditOfBackup
 	if opts.backup == "" {
 		source = wire.AuditOfNode
-		if err := checkSpareVoter(status); err != nil {
+		if err := doctor.CheckSpareVoter(status); err != nil {
 			return fmt.Errorf("skipped the audit of %s, which would stop it if it is damaged: %w", status.Node, err)
 		}
 	}
 
-	if err = checkScratch(status.Ledger.Size); err == nil {
+	if err = doctor.CheckScratch(status.Ledger.Size); err == nil {
 		err = opts.audit(cmd)
 	}
 	if err != nil && !errors.Is(err, trust.ErrNotConfirmed) {
 		return errors.Join(err, node.ReportAudit(cmd.Context(), source, wire.AuditFailed, opts.Token))
 	}
 	return node.ReportAudit(cmd.Context(), source, wire.AuditPassed, opts.Token)
-}
-
-// checkSpareVoter returns an error unless the region is healthy, and would keep its quorum without the node.
-func checkSpareVoter(status *wire.Status) error {
-	for _, found := range status.Findings {
-		if found.Severity == wire.SeverityFault || found.Severity == wire.SeverityUnknown {
-			return fmt.Errorf("it reports %s. Resolve that, and run the audit again", found.Code)
-		}
-	}
-
-	var voters, others int
-	for _, v := range status.Voters {
-		if v.Suffrage != wire.RoleVoter {
-			continue
-		}
-		voters++
-		if v.NodeKey != status.NodeKey && !v.Silent && !v.Leaving {
-			others++
-		}
-	}
-	if others <= voters/2 {
-		return errors.New("the region has no quorum without it. Add or start a voter, and run the audit again")
-	}
-	return nil
-}
-
-// checkScratch returns an error if replaying a number of entries could fill the temporary directory's disk.
-func checkScratch(entries int64) error {
-	free, err := region.FreeSpace(os.TempDir())
-	if need := entries * scratchBytesPerEntry; err == nil && free.Bytes < need {
-		return fmt.Errorf("the audit needs %s in %s: free up space, or set TMPDIR", format.Bytes(need), os.TempDir())
-	}
-	return err
-}
-
-// checkIdleBackup checks the files of a backup while it holds the backup's lock. A run that erases an attachment during
-// a check without the lock looks like damage. The lock delays backups, so it only serves to confirm a finding.
-func checkIdleBackup(ctx context.Context, dir string) (*backup.Contents, error) {
-	for {
-		lock, err := vfs.Default.Lock(filepath.Join(dir, "lock"))
-		if err == nil {
-			contents, err := backup.Dir(dir).Check(ctx)
-			return contents, errors.Join(err, lock.Close())
-		}
-		if _, unopened := errors.AsType[*fs.PathError](err); unopened {
-			return nil, fmt.Errorf("lock the backup to confirm that it is damaged: %w", err)
-		}
-		if err := periodic.Sleep(ctx, time.Second); err != nil {
-			return nil, err
-		}
-	}
 }

@@ -70,7 +70,7 @@ operators can see in "bizra federation show". The request expires after 7 days. 
 the node and rerun this command. The region serves only operators until it has been readmitted, you
 have reapplied any lost revocations and erasures, and you have run "bizra region reopen".`,
 		Example: `  bizra region recover --backup /backup/eu
-  sudo -u bizra bizra region recover --operator-key acme-eu-recovery.key`,
+  bizra region recover --data-dir /var/lib/bizra --operator-key acme-eu-recovery.key`,
 		RunE: opts.run,
 	}
 
@@ -365,7 +365,8 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 			fmt.Fprintf(w, "The backup still contains attachments that were later erased: %s.\n", report.EraseError)
 		}
 
-		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n", opts.describeStart(cmd, report))
+		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n",
+			opts.describeStart(cmd, report))
 
 		var steps []string
 		if result.Fingerprint != "" {

@@ -1,4 +1,4 @@
-package ledgercmd
+package doctor
 
 import (
 	"math"
@@ -31,15 +31,15 @@ func TestCheckSpareVoter_RequiresHealthAndQuorumWithoutNode(t *testing.T) {
 		"the node cannot tell": {[]wire.VoterStatus{self, up, up}, wire.SeverityUnknown, false},
 	} {
 		status := &wire.Status{NodeKey: "self", Voters: c.voters, Findings: []wire.Finding{{Severity: c.finding}}}
-		if err := checkSpareVoter(status); (err == nil) != c.audits {
+		if err := CheckSpareVoter(status); (err == nil) != c.audits {
 			t.Errorf("%s: got %v, want an audit: %t", name, err, c.audits)
 		}
 	}
 }
 
 func TestCheckScratch_RefusesLedgerLargerThanDisk(t *testing.T) {
-	check.NoError(t, checkScratch(1))
-	if checkScratch(math.MaxInt64/scratchBytesPerEntry) == nil {
+	check.NoError(t, CheckScratch(1))
+	if CheckScratch(math.MaxInt64/scratchBytesPerEntry) == nil {
 		t.Error("a replay of 8 EiB fits in the temporary directory")
 	}
 }
