@@ -1,21 +1,13 @@
 package doctor
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"time"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/backup"
 )
 
 // scratchBytesPerEntry is about twice what a replay needs, because the voter may use the same disk.
@@ -52,22 +44,4 @@ func CheckScratch(entries int64) error {
 		return fmt.Errorf("the audit needs %s in %s: free up space, or set TMPDIR", format.Bytes(need), os.TempDir())
 	}
 	return err
-}
-
-// CheckIdleBackup checks the files of a backup while it holds the backup's lock. A run that erases an attachment during
-// a check without the lock looks like damage. The lock delays backups, so it only serves to confirm a finding.
-func CheckIdleBackup(ctx context.Context, dir string) (*backup.Contents, error) {
-	for {
-		lock, err := vfs.Default.Lock(filepath.Join(dir, "lock"))
-		if err == nil {
-			contents, err := backup.Dir(dir).Check(ctx)
-			return contents, errors.Join(err, lock.Close())
-		}
-		if _, unopened := errors.AsType[*fs.PathError](err); unopened {
-			return nil, fmt.Errorf("lock the backup to confirm that it is damaged: %w", err)
-		}
-		if err := periodic.Sleep(ctx, time.Second); err != nil {
-			return nil, err
-		}
-	}
 }

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
+	"time"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -56,7 +59,31 @@ func (c *Contents) Err() error {
 
 // Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents
 // that the auditor has. It trusts the entries, which the audit checks.
+//
+// A concurrent run that erases an attachment looks like damage. Check therefore confirms a finding while it holds the
+// backup's lock, if it may take that. It never creates the lock's file, which must belong to the backup's owner.
 func (d Dir) Check(ctx context.Context) (*Contents, error) {
+	contents, err := d.checkFiles(ctx)
+	if _, statErr := os.Stat(d.path(lockName)); err != nil || statErr != nil || contents.Err() == nil {
+		return contents, err
+	}
+
+	for {
+		lock, err := d.lock()
+		if err == nil {
+			contents, err = d.checkFiles(ctx)
+			return contents, errors.Join(err, lock.Close())
+		}
+		if !errors.Is(err, ErrBusy) {
+			return contents, nil // a read-only copy
+		}
+		if err := periodic.Sleep(ctx, time.Second); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (d Dir) checkFiles(ctx context.Context) (*Contents, error) {
 	latest, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err

@@ -340,9 +340,14 @@ func firstCheck(steps []hostStep) int {
 	return slices.IndexFunc(steps, func(s hostStep) bool { return strings.HasPrefix(s.command, "bizra session step") })
 }
 
-// checkResult gets a new proof attested, and verifies a bundle of an entry that the voter on a host has pruned.
+// checkResult gets a new proof attested, and verifies a bundle of an old entry. The voter on a host has pruned that,
+// unless it was restored from a backup.
 func (r *recoveryTour) checkResult(voter string) {
-	r.awaitStatus(voter, voter+" has pruned the old entry", func(s *wire.Status) bool { return s.Ledger.First > oldEntry })
+	if voter == "new" {
+		r.awaitStatus(voter, "the restore has every entry", func(s *wire.Status) bool { return s.Ledger.First == 0 })
+	} else {
+		r.awaitStatus(voter, voter+" has pruned the old entry", func(s *wire.Status) bool { return s.Ledger.First > oldEntry })
+	}
 	r.run("admin", "rm -f new.json old.json")
 
 	steps := r.sectionSteps("backup.md", "Finish a recovery")

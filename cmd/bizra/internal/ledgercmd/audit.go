@@ -18,7 +18,6 @@ import (
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/node/doctor"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -192,13 +191,6 @@ func (opts *auditOptions) audit(cmd *cobra.Command) (err error) {
 	cfg.Progress = bar.SetTotal
 	report, contents, err := recovery.Audit(cmd.Context(), opts.dir, cfg)
 	bar.Finish()
-
-	if opts.report && contents != nil && (err != nil || report.MissingInputs.Count > 0) {
-		if contents, err = doctor.CheckIdleBackup(cmd.Context(), opts.backup); err == nil {
-			report.MissingInputs = contents.Inputs
-			err = contents.Err()
-		}
-	}
 	return showAudit(cmd, &report, contents, cfg.Document, err)
 }
 
