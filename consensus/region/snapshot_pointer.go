@@ -81,15 +81,15 @@ func decodePointer(b []byte) (*snapshotPointer, error) {
 	if len(b) < 1+sha256.Size || len(b) > pointerBytesMax {
 		return nil, fmt.Errorf("invalid snapshot pointer of %d bytes: %w", len(b), errDamaged)
 	}
-	if b[0] != pointerVersion {
-		return nil, fmt.Errorf("unsupported snapshot pointer version %d; this binary supports version %d",
-			b[0], pointerVersion)
-	}
 
 	body := b[:len(b)-sha256.Size]
 	stored := b[len(b)-sha256.Size:]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], stored) {
 		return nil, fmt.Errorf("snapshot pointer checksum mismatch: %w", errDamaged)
+	}
+	if b[0] != pointerVersion {
+		return nil, fmt.Errorf("unsupported snapshot pointer version %d; this binary supports version %d",
+			b[0], pointerVersion)
 	}
 
 	var c pointerCBOR
