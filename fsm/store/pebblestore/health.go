@@ -3,6 +3,7 @@ package pebblestore
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -50,11 +51,13 @@ func (h *healthMonitor) failDamaged(format string, args ...any) error {
 // failed.
 func IsDamaged(err error) bool { return errors.Is(err, ErrDamaged) || pebble.IsCorruptionError(err) }
 
-// markTableDamage wraps an error of pebble.Open in [ErrDamaged] if a table has the wrong size or is missing. Pebble
-// does not count those as corruption, and only its messages identify them.
+// markTableDamage wraps an error of pebble.Open in [ErrDamaged] if a table has the wrong size, or if a table, the
+// manifest or a marker is missing. Pebble does not count those as corruption, and only its messages identify a table.
 func markTableDamage(err error) error {
 	text := err.Error()
-	if strings.Contains(text, "object size mismatch") || strings.Contains(text, "unknown to the objstorage provider") {
+	isMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) ||
+		strings.Contains(text, "unknown to the objstorage provider")
+	if isMissing || strings.Contains(text, "object size mismatch") {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return err
