@@ -166,6 +166,10 @@ func Open(dir string) (*DataDir, error) {
 	opened := &DataDir{Dir: dir}
 	identity, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
+		// With Raft's log in it, the directory is neither new nor an empty mount point.
+		if _, statErr := os.Stat(opened.Path(DirRaft)); statErr == nil {
+			return nil, fmt.Errorf("%w: %w", ErrUnusable, damagedFileError(opened.Path(FileNode), fs.ErrNotExist))
+		}
 		return nil, fmt.Errorf("%w: %s has no %s; check the path and that its volume is mounted, or create a new "+
 			"node with `bizra node --init` or --join",
 			ErrNotDataDir, dir, FileNode)
@@ -195,6 +199,9 @@ func (d *DataDir) load(identity []byte) (err error) {
 	}
 
 	nodeKey, err := openKey(d.Path(FileNodeKey))
+	if errors.Is(err, fs.ErrNotExist) {
+		return damagedFileError(d.Path(FileNodeKey), fs.ErrNotExist)
+	}
 	if err != nil {
 		return err
 	}
@@ -269,7 +276,8 @@ func (d *DataDir) check() error {
 
 	r, ok := d.Document.Region(d.Identity.Region)
 	if !ok {
-		return fmt.Errorf("the federation document has no region %q (see %s)", d.Identity.Region, FileNode)
+		return damagedFileError(d.Path(FileNode)+" or "+FileDocument,
+			fmt.Errorf("the federation document has no region %q", d.Identity.Region))
 	}
 
 	_, err := d.RegionKeys(d.Document)
