@@ -20,6 +20,10 @@ const outdatedAdvice = "The backup is older than your federation document: use a
 	"no key was stolen, recover into a new data directory, with your copy of the older document as --federation. " +
 	"This undoes the later changes, so run `bizra login --node MULTIADDR` for each login afterward"
 
+// damageAdvice has a condition, because a forged or foreign backup causes the same errors as a damaged one.
+const damageAdvice = "If this is the right backup, restore the damaged file from another copy, or see " +
+	`"A backup is damaged" in docs/cluster/backup.md`
+
 // RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
 // documents and the latest certificate. If entries are damaged too, it tries to start from a later snapshot.
 func RestoreOrSalvage(
@@ -89,6 +93,9 @@ func Audit(
 	}
 
 	err = errors.Join(err, st.Sync(), st.Close())
+	if isBackup && isDamage(err) {
+		err = fmt.Errorf("%w. %s", err, damageAdvice)
+	}
 	if isBackup && err == nil {
 		contents, err = from.Check(ctx)
 		if err == nil {

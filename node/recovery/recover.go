@@ -227,6 +227,9 @@ func restoreAndReport(ctx context.Context, cfg Config, trusted []*federation.Doc
 	if err == nil && len(damage) > 0 {
 		cfg.Notef("The ledger was restored without the damaged files.")
 	}
+	if isDamage(err) && !isOutdated(ctx, cfg.Backup, trusted) {
+		return fmt.Errorf("%w. %s", err, damageAdvice)
+	}
 	return err
 }
 
@@ -507,6 +510,10 @@ func (r *Recovery) checkBackup(ctx context.Context) error {
 			err, advice)
 	}
 
+	if err := r.warnOfDamagedBackup(latest.Size); err != nil {
+		return err
+	}
+
 	erasures, err := r.cfg.Backup.ErasuresAfter(ctx, r.machine)
 	if errors.Is(err, backup.ErrUnproven) {
 		r.Report.EraseError = err.Error()
@@ -514,6 +521,21 @@ func (r *Recovery) checkBackup(ctx context.Context) error {
 	}
 	r.Report.BackupErasures = len(erasures)
 	return err
+}
+
+// warnOfDamagedBackup names the damaged attachment files of a backup with size entries. This is the operator's last
+// chance to fetch another copy, because [Recovery.Commit] records what is missing as lost, and audits then pass.
+func (r *Recovery) warnOfDamagedBackup(size int64) error {
+	erasures, err := r.machine.Erasures(0)
+	if err != nil {
+		return err
+	}
+
+	for _, fault := range r.cfg.Backup.FindAttachmentDamage(size, erasures) {
+		r.cfg.Notef("WARNING: %v. Damaged attachments that only this backup has will be LOST. If you have another "+
+			"copy of the file, restore it first.", fault)
+	}
+	return nil
 }
 
 // checkTrusted refuses a ledger that contradicts the operator's document, and reports one that ends before it.

@@ -84,6 +84,22 @@ func (d Dir) erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.E
 	}
 }
 
+// FindAttachmentDamage returns an error for each damaged or missing attachment file of a backup with size entries.
+// erasures are those of its ledger, which may have continued since.
+func (d Dir) FindAttachmentDamage(size int64, erasures []entry.Erasure) []error {
+	applied, err := d.laterErasures()
+	if err != nil {
+		return []error{err}
+	}
+
+	for _, erasure := range erasures {
+		if erasure.Index < size {
+			applied = append(applied, erasure)
+		}
+	}
+	return attachmentstore.InspectBackup(d.AttachmentDir(), applied, func(attachmentstore.InspectedRecord) {})
+}
+
 // laterErasures returns the erasures that [Dir.Erase] has applied without their entries.
 func (d Dir) laterErasures() (list []entry.Erasure, err error) {
 	text, err := d.read(erasuresName)
