@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -93,4 +94,41 @@ func TestDamagedLeader_CatchesUpVoterThatHasWhatIsDamaged(t *testing.T) {
 	if !leader.current().IsLeader() {
 		t.Error("the leader has changed, so the snapshot may have come from an intact voter")
 	}
+}
+
+func TestSnapshotReceiver_RefusesSnapshotWithoutAttachments(t *testing.T) {
+	check.E2E(t)
+
+	c := newRealCluster(t, withLongLog)
+	leader := c.awaitLeader()
+	away, _ := c.stopFollower(leader)
+	receipt := c.mustOpenSessionWithReason(leader, c.fed.Agent("agent-1", 0), "s", "a reason")
+	c.releaseStaged(leader)
+
+	// The leader knows of the damage, so its snapshot omits the file.
+	damageAttachment(t, leader, "a reason")
+	_, _, err := leader.current().AttachmentsFrom(receipt.Index, receipt.Index, math.MaxInt64)
+	check.ErrorIs(t, err, attachmentstore.ErrDamaged)
+
+	meta, stream, err := leader.current().snapshots.Open("any")
+	check.NoError(t, err)
+	content, err := io.ReadAll(stream)
+	check.NoError(t, err, stream.Close())
+
+	// Without the others, the voter gets no snapshot but this one.
+	for _, n := range c.nodes {
+		if n != away {
+			check.NoError(t, n.current().Close())
+		}
+	}
+	check.NoError(t, c.newRegion(away).Start(t.Context()))
+
+	_, release, err := away.current().snapshots.receive(t.Context(), leader.id, &raft.InstallSnapshotRequest{
+		Term: meta.Term, LastLogIndex: meta.Index, LastLogTerm: meta.Term, Size: meta.Size,
+		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
+	}, bytes.NewReader(content))
+	if err == nil {
+		release()
+	}
+	wantErrorText(t, err, "are damaged, and this voter needs them")
 }
