@@ -226,9 +226,9 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 
 		archived, end, err := b.n.state.archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
 
-		// The attachment of a memory stays in the store after its entry is pruned.
+		// The attachment of a memory stays in the store after its entry is pruned. The archive may have lost it.
 		outlivesEntry := first == last && len(records) > 0
-		if errors.Is(err, merkle.ErrPruned) && outlivesEntry {
+		if outlivesEntry && (errors.Is(err, merkle.ErrPruned) || (err == nil && len(archived) == 0)) {
 			return records, nil
 		}
 

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
@@ -411,7 +412,7 @@ func (r *run) copyPermanentAttachments(ctx context.Context, add func(block []byt
 		return nil
 	}
 
-	return r.Dir.eachKeptEntry(ctx, r.start.First, func(e *entry.Entry) error {
+	copyAttachments := func(e *entry.Entry) error {
 		if e.Envelope == nil || len(attachment.DigestsIn(e.Envelope.Payload.Data)) == 0 {
 			return nil
 		}
@@ -432,5 +433,22 @@ func (r *run) copyPermanentAttachments(ctx context.Context, add func(block []byt
 			}
 		}
 		return add(block)
+	}
+	if err := r.Dir.eachKeptEntry(ctx, r.start.First, copyAttachments); err != nil || !r.All {
+		return err
+	}
+
+	// A voter serves pages of pruned entries from its archive, which may be this backup. It has its own copy of each
+	// memory, but serves that only if it is asked for the entry.
+	return r.Dir.eachEntry(ctx, r.start.First, r.now.Size, func(index int64, text []byte) error {
+		if index >= r.first || !bytes.Contains(text, []byte(action.MemoryStore)) {
+			return nil
+		}
+
+		e, err := audit.ParseEntry(text)
+		if err != nil || !e.Accepted(action.MemoryStore) {
+			return err
+		}
+		return copyAttachments(e)
 	})
 }
