@@ -117,7 +117,8 @@ def _dataclass_fields(instance: Any, written: Any) -> object:
     # A dataclass doesn't know which fields were set. Another name may be the alias of any, or an InitVar.
     if not isinstance(written, dict) or written.keys() - fields.keys():
         return content(instance)
-    return {name: getattr(instance, name) for name, field in fields.items() if name in written or not _has_computed_default(field)}
+    names = [name for name, field in fields.items() if name in written or not _has_computed_default(field)]
+    return {name: getattr(instance, name) for name in names}
 
 
 def _has_computed_default(field: object) -> bool:

@@ -86,7 +86,9 @@ def _tool(ctx: RunContext[Any], name: str) -> ToolsetTool[Any] | None:
     return (ctx.tool_manager.tools or {}).get(name) if ctx.tool_manager else None
 
 
-def _call(ctx: RunContext[Any], call_id: str | None, name: str, tool: Any, arguments: Any, declarations: Declarations | None) -> Call:
+def _call(
+    ctx: RunContext[Any], call_id: str | None, name: str, tool: Any, arguments: Any, declarations: Declarations | None
+) -> Call:
     while hasattr(tool, "source_tool"):
         tool = tool.source_tool
     schema = getattr(getattr(tool, "call_func", None), "__self__", None)
