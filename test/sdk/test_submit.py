@@ -302,7 +302,7 @@ def test_a_refund_without_an_sdk(region: Region, tmp_path: Path, monkeypatch: py
         try:
             approve = next(line.split("`")[1] for line in example.stdout or [] if line.startswith("held"))
             assert "A-1042" in region.operator(approve + " --show")
-            region.operator(approve + " --yes")
+            region.operator(approve)
             assert example.wait(60) == 0
         finally:
             example.kill()
