@@ -49,7 +49,9 @@ def test_production_includes_every_call_that_ran(lake: str) -> None:
     """A call can run before the region denies it. The example agents never do that, so this test has its own rows."""
     duckdb = duck_at(lake)
     calls = [("allowed", "blocked"), ("recorded", ""), ("denied", "done"), ("held", "returned"), ("denied", ""), ("held", "")]
-    rows = ", ".join(f"('bot', '{verdict} {result}', now(), ['production'], '{verdict}', '{result}')" for verdict, result in calls)
+    rows = ", ".join(
+        f"('bot', '{verdict} {result}', now(), ['production'], '{verdict}', '{result}')" for verdict, result in calls
+    )
     duckdb.sql(f"CREATE OR REPLACE VIEW entries (agent, tool, time, labels, verdict, result) AS VALUES {rows}")
 
     found = [row[1] for row in duckdb.guide("Which agents touched production?")]
