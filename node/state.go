@@ -187,15 +187,18 @@ func (s *state) verifyIncoming(ctx context.Context, dir string, progress fsm.Pro
 func (s *state) findDamage(ctx context.Context, dir string) error {
 	_, _, err := s.verifyCopy(ctx, dir, func(string, int64, int64) {})
 	if ctx.Err() != nil || (isTransient(err) && !errors.Is(err, syscall.EIO)) {
-		return nil
+		return nil //nolint:nilerr // that says nothing about the data
 	}
 	return err
 }
 
 // verifyCopy verifies a copy of a voter's state, and returns its applied index and its first entry.
-func (s *state) verifyCopy(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, first int64, _ error) {
+func (s *state) verifyCopy(
+	ctx context.Context, dir string, progress fsm.Progress,
+) (applied uint64, first int64, _ error) {
 	// A store logs damage as a fault of this node's disk, but the copy may come from another voter.
-	st, err := s.node.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})
+	options := pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)}
+	st, err := s.node.cfg.Env.OpenStore(dir, options)
 	if err != nil {
 		return 0, 0, err
 	}

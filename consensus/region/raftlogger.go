@@ -58,7 +58,7 @@ const snapshotLogInterval = time.Minute
 // voter is down, and was already logged within snapshotLogInterval. If it lets such a message through, it records the
 // time.
 func (l *raftLogger) shouldThrottle(msg string) bool {
-	if !slices.Contains([]string{"installing snapshot on", "failed to install snapshot", "failed to open snapshot"}, msg) {
+	if msg != "installing snapshot on" && msg != "failed to install snapshot" && msg != "failed to open snapshot" {
 		return false
 	}
 	last, seen := l.lastLogged.Load(msg)

@@ -523,10 +523,7 @@ func (r *Region) takeSnapshot() error {
 	start := time.Now()
 	totalBytes := r.logs.sizes.totalBytes()
 	err := r.raft.Load().Snapshot().Error()
-
-	// After a change of members, Raft takes none until a command follows. It has no error value for that.
-	isPremature := err != nil && strings.Contains(err.Error(), "wait until the configuration entry")
-	if isPremature || errors.Is(err, raft.ErrNothingNewToSnapshot) {
+	if isSnapshotPremature(err) || errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
 	}
 
@@ -535,6 +532,11 @@ func (r *Region) takeSnapshot() error {
 		r.logBytesAtSnapshot.Store(totalBytes)
 	}
 	return err
+}
+
+// isSnapshotPremature reports whether Raft has refused a snapshot because no command has followed a change of members.
+func isSnapshotPremature(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "wait until the configuration entry")
 }
 
 // CompactLog takes a snapshot, and removes all Raft entries before it that no responsive voter needs. A voter calls it

@@ -72,7 +72,7 @@ type Identity struct {
 	Invitation string `json:"invitation,omitempty"`
 	// Leased is true if that invitation is reusable, so that the node must renew its lease.
 	Leased bool `json:"leased,omitempty"`
-	// InvitedAsVoter is true if that invitation was for a voter. The node is still a read replica until it gets the keys.
+	// InvitedAsVoter is true if that invitation was for a voter. The node is a read replica until it gets the keys.
 	InvitedAsVoter bool `json:"invited_as_voter,omitempty"`
 }
 

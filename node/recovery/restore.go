@@ -41,7 +41,7 @@ type Restored struct {
 }
 
 // Restore makes a backup the state of a new read replica. It executes and keeps every entry. The read replica can
-// then follow its region, or the region can continue with it ([Open]). If Restore is interrupted, the next call continues.
+// then follow its region, or the region can continue with it ([Open]). After an interruption, the next call continues.
 //
 // The document of the data directory, and each trusted one, must have been active in the ledger. But if the former
 // has several regions and is later than the backup, Restore trusts the backup for now, and [FetchAttested] verifies it.

@@ -352,7 +352,8 @@ func (a *Archive) readAttachments(
 	}
 
 	a.fault.Store(&archiveFault{err: err, repeat: func(_ ledger.View, erasures []entry.Erasure) error {
-		_, _, err := a.readAttachments(context.WithoutCancel(ctx), attachmentsReadTimeout, erasures, first, last, bytesMax)
+		later := context.WithoutCancel(ctx)
+		_, _, err := a.readAttachments(later, attachmentsReadTimeout, erasures, first, last, bytesMax)
 		return err
 	}})
 	return nil, 0, fmt.Errorf("%w: %w", ErrArchiveDamaged, err)

@@ -91,6 +91,20 @@ func (d Dir) latestCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, erro
 	return c, nil
 }
 
+// checkOwnCertificate returns an error if the latest certificate is not valid under the backup's own document.
+func (d Dir) checkOwnCertificate(ctx context.Context) error {
+	doc, err1 := d.Document(ctx)
+	note, err2 := d.Checkpoint(ctx)
+	if err1 != nil || err2 != nil {
+		return nil //nolint:nilerr // other checks report these files
+	}
+
+	if _, err := certificate.NewClient(doc).Verify(note); err != nil {
+		return fmt.Errorf("%s %w (%w): delete it and run the backup again", d.path(checkpointName), ErrDamaged, err)
+	}
+	return nil
+}
+
 // checkIsBackup returns an error unless the directory is empty, has a finished backup, or has only what an unfinished
 // run leaves.
 func (d Dir) checkIsBackup(ctx context.Context) error {

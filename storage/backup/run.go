@@ -188,6 +188,8 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	verified, err := r.begin(ctx)
 	if err == nil {
 		err = r.update(ctx, verified)
+	} else if r.was != nil {
+		err = cmp.Or(cfg.Dir.checkOwnCertificate(ctx), err) // a damaged one looks like that of another ledger
 	}
 	if IsPruned(err) {
 		err = fmt.Errorf("the node has pruned entries that are missing from %s: choose a voter that still has "+
@@ -227,7 +229,7 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 	// This comes last, because a snapshot is of no use without the entries before it.
 	err := r.copySnapshot(ctx)
 	if errors.Is(err, wire.ErrNotFound) { // the node has removed it, and says why
-		r.report.Damage = cmp.Or(r.report.Damage, "the backup has all entries, but not the node's snapshot: "+err.Error())
+		r.report.Damage = cmp.Or(r.report.Damage, "the backup lacks only the node's snapshot: "+err.Error())
 	} else if err != nil {
 		return fmt.Errorf("the backup has all entries, but not the node's snapshot: %w", err)
 	}

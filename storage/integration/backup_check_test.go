@@ -94,3 +94,20 @@ func (r *backupRig) salvagedSize() (entries int64, err error) {
 	})
 	return report.Entries, err
 }
+
+func TestBackup_BlamesItsOwnDamagedCheckpoint(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newBackupRig(t)
+	r.appendEntries(1)
+	r.runBackup()
+
+	// The third line is the root.
+	lines := strings.Split(string(r.readFiles()["checkpoint"]), "\n")
+	lines[2] = strings.Repeat("A", 43) + "="
+	r.must(os.WriteFile(r.path("checkpoint"), []byte(strings.Join(lines, "\n")), 0o600))
+	r.wantBackupError(r.config(), backup.ErrDamaged, "delete it")
+
+	r.must(os.Remove(r.path("checkpoint")))
+	check.NoError(t, new(r.runBackup()).Err())
+}

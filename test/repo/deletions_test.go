@@ -38,6 +38,7 @@ var deletions = map[string]map[string]int{
 		"node/statesync.go": 1, "consensus/follow/sync.go": 1, "consensus/follow/syncstore.go": 2,
 		"consensus/region/recover.go": 2, "consensus/region/snapshot.go": 3, "node/recovery/backup.go": 1,
 		"node/recovery/calls.go": 1, "node/recovery/fsck.go": 2, "node/recovery/restore_snapshot.go": 3,
+		"consensus/region/state_damage.go": 1, "node/recovery/restore.go": 1,
 	},
 	"it deletes a recovery's import; a working copy is set aside": {
 		"node/recovery/mirrors.go": 3, "node/recovery/env.go": 1,

@@ -19,6 +19,8 @@ var readsLibraryText = map[string]string{
 	"auth verify":                 "go-oidc does not wrap the error of a request for keys",
 	"region isKeyNotFound":        "Raft's stable stores have no common error, and Raft compares the text too",
 	"region isSystemError":        "bolt does not wrap the error of growing or syncing its file",
+	"region isSnapshotPremature":  "Raft has no error value for a snapshot that follows a change of members",
+	"region suspectState":         "Raft's transport carries only the text of the receiver's error",
 	"pebblestore markTableDamage": "Pebble has no error type for a table whose size differs from the manifest",
 	"constitution yamlProblem":    "the YAML library has the line of an error only in its text",
 	"strictyaml Decode":           "the YAML library names Go types in its errors",
