@@ -131,6 +131,7 @@ func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
 		{"3575abfe1", 7},
 		{"e5267b3af", 8},
 		{"9ab245c28", 9},
+		{"9bdc25a8b", 10},
 	}
 
 	for i := 1; i < len(history); i++ {
