@@ -21,7 +21,6 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -228,7 +227,7 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 
 		// The attachment of a memory stays in the store after its entry is pruned. The archive may have lost it.
 		outlivesEntry := first == last && len(records) > 0
-		if outlivesEntry && (errors.Is(err, merkle.ErrPruned) || (err == nil && len(archived) == 0)) {
+		if outlivesEntry && len(archived) == 0 {
 			return records, nil
 		}
 

@@ -191,8 +191,8 @@ func (p *pruning) addToStatus(status *wire.Status) {
 	progress := p.pruner.Progress()
 	status.Retention = progress.RetentionStatus
 	if fault := p.state.archive.Fault(); fault != nil && status.Retention.ArchiveFault == "" {
-		status.Retention.ArchiveFault = fmt.Sprintf("%v: restore the file from another copy, or run "+
-			"`bizra ledger backup --all --out %s`", fault, format.Shell(p.cfg.Archive))
+		status.Retention.ArchiveFault = fmt.Sprintf("%v: restore the file from another copy if you have one, and "+
+			"run `bizra ledger backup --all --out %s`", fault, format.Shell(p.cfg.Archive))
 	}
 	status.SetAside = p.pruner.Aside.List()
 	for i := range status.Voters {

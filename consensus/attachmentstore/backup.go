@@ -17,9 +17,12 @@ import (
 // And other processes read it while it is written, so its manifest lists only finalized segments, which never move.
 
 // OpenBackup opens the store of a backup for writing. [Store.Damage] then reports a file that is missing or has the
-// wrong size. A new store has no manifest either, until [Store.Rebuild] writes one.
+// wrong size. A new store has no manifest either, until [Store.RenewManifest] writes one.
 func OpenBackup(dir string) (*Store, error) {
-	store, err := loadBackup(dir)
+	store, leftovers, err := loadBackup(dir)
+	for _, seg := range leftovers {
+		err = cmp.Or(err, os.Rename(store.path(seg), store.tombstonePath(seg.number)))
+	}
 	if err == nil {
 		store.hasManifest = store.manifestDamage == nil // a new manifest would hide what is missing
 		err = store.recoverFromCrash()
@@ -31,6 +34,20 @@ func OpenBackup(dir string) (*Store, error) {
 		return nil, fmt.Errorf("open attachments: %w", err)
 	}
 	return store, nil
+}
+
+// RenewManifest makes a backup's manifest list the files that the store has now.
+func (s *Store) RenewManifest() error {
+	s.hasManifest = true
+	s.isManifestStale = true
+	s.manifestDamage = nil
+	s.publishDamage()
+	return s.Sync()
+}
+
+// Verify reads all files of a backup, and returns [ErrDamaged] if one has lost a record. Call [Store.Forbid] first.
+func (s *Store) Verify() error {
+	return s.verifySegments(func(_ int64, rec *parsedRecord) bool { return !rec.isIntact() && !s.isErased(rec) })
 }
 
 // ReadBackup returns the store of a backup for [Store.ReadRange], while another process may be writing. It reads only
@@ -77,14 +94,27 @@ func readListedSegments(dir string) (segments []*segment, err error) {
 
 func compareNumbers(a, b *segment) int { return cmp.Compare(a.number, b.number) }
 
-// loadBackup returns a store with the segments that are listed or present. It changes nothing.
-func loadBackup(dir string) (*Store, error) {
+// loadBackup returns a store with the segments that are listed or present. It changes nothing. leftovers are the open
+// files of segments that were finalized since. A copy of a backup has them if its tool never deletes a file.
+func loadBackup(dir string) (store *Store, leftovers []*segment, err error) {
 	// The manifest comes first, because a writer lists a file after it has created it.
 	listed, manifestErr := readListedSegments(dir)
-	store, err := load(dir)
+	store, err = load(dir)
 	if err := cmp.Or(ignoreDamage(manifestErr), err); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+
+	isFinalized := map[uint32]bool{}
+	for _, seg := range slices.Concat(listed, store.segments) {
+		isFinalized[seg.number] = isFinalized[seg.number] || seg.finalized
+	}
+	store.segments = slices.DeleteFunc(store.segments, func(seg *segment) bool {
+		isLeftover := !seg.finalized && isFinalized[seg.number]
+		if isLeftover {
+			leftovers = append(leftovers, seg)
+		}
+		return isLeftover
+	})
 
 	var absent []*segment
 	for _, want := range listed {
@@ -110,7 +140,7 @@ func loadBackup(dir string) (*Store, error) {
 	store.isManifestStale = len(listed) != len(store.segments)
 	store.manifestDamage = manifestErr
 	store.publishDamage()
-	return store, nil
+	return store, leftovers, nil
 }
 
 // InspectedRecord is a record that [InspectBackup] has found.
@@ -123,7 +153,7 @@ type InspectedRecord struct {
 // InspectBackup calls visit for each record of a backup that no erasure covers, except those behind a damaged header.
 // It returns an error for each file that is missing, is damaged, or has an erased text. It changes nothing.
 func InspectBackup(dir string, erasures []entry.Erasure, visit func(InspectedRecord)) (faults []error) {
-	store, err := loadBackup(dir)
+	store, _, err := loadBackup(dir)
 	if err != nil {
 		return []error{err}
 	}

@@ -40,21 +40,6 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 	return errors.Join(err, store.Close())
 }
 
-// Rebuild reads all files of a backup, salvages the damaged ones, and writes a new manifest. Call [Store.Forbid] first.
-// It returns the same as [Store.Salvage].
-func (s *Store) Rebuild(isSigned SignedFunc) (removed []string, err error) {
-	isLost := func(_ int64, rec *parsedRecord) bool { return !rec.isIntact() && !s.isErased(rec) }
-	if err := ignoreDamage(s.verifySegments(isLost)); err != nil {
-		return nil, err
-	}
-
-	s.hasManifest = true
-	s.isManifestStale = true
-	s.manifestDamage = nil
-	s.publishDamage()
-	return s.Salvage(isSigned)
-}
-
 // Salvage moves the intact records of each segment that is known to be damaged to a new one, and removes the damaged
 // segment. That includes the records behind a damaged header. It returns the paths of the removed files. Do not use the
 // store concurrently.

@@ -17,7 +17,7 @@ const scratchBytesPerEntry = 2 << 10
 func CheckSpareVoter(status *wire.Status) error {
 	for _, found := range status.Findings {
 		if found.Severity == wire.SeverityFault || found.Severity == wire.SeverityUnknown {
-			return fmt.Errorf("it reports %s. Resolve that, and run the audit again", found.Code)
+			return fmt.Errorf("its status says %q. Resolve that, and run the audit again", found.Text)
 		}
 	}
 

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/protocol/federation"
@@ -93,18 +95,24 @@ func Audit(
 	}
 
 	err = errors.Join(err, st.Sync(), st.Close())
-	if isBackup && isDamage(err) {
-		err = fmt.Errorf("%w. %s", err, damageAdvice)
-	}
-	if isBackup && err == nil {
-		contents, err = from.Check(ctx)
-		if err == nil {
-			report.MissingInputs = contents.Inputs // also of the entries that earlier audits have replayed
-			err = contents.Err()
-		}
+	if !isBackup {
+		return report, nil, err
 	}
 
-	return report, contents, err
+	// The replay ends at the first damaged attachment file, but the check names them all.
+	if err == nil || errors.Is(err, attachmentstore.ErrDamaged) {
+		contents, checkErr := from.Check(ctx)
+		if checkErr != nil {
+			return report, nil, checkErr
+		}
+		report.MissingInputs = contents.Inputs // also of the entries that earlier audits have replayed
+		return report, contents, cmp.Or(contents.Err(), err)
+	}
+
+	if isDamage(err) {
+		err = fmt.Errorf("%w. %s", err, damageAdvice)
+	}
+	return report, nil, err
 }
 
 // isOutdated reports whether a backup ends before a trusted document. Salvaging cannot help then.

@@ -68,6 +68,10 @@ func HidesArguments(text string) bool {
 // call: those for input, directories, meta.conversation and meta.key, if these fields are digests. It also rejects an
 // attached input that itself contains digests in place of arguments ([HidesArguments]). Any error is a [*pci.Reject].
 func CheckInput(data pci.Value, attachments []Attachment) error {
+	if slices.ContainsFunc(attachments, func(a Attachment) bool { return a.IsLossMarker() }) {
+		return pci.Rejectf(pci.RejectSchema, "an attachment equals the marker of a lost input: use a random salt")
+	}
+
 	for _, name := range []string{"input", "directories"} {
 		field := data.At(name)
 		if _, isDigest := ParseDigest(field); !isDigest {

@@ -22,6 +22,7 @@ func TestCheckInput(t *testing.T) {
 		{`{"input":` + digestOf(command) + `}`, "", "data.input is missing"},
 		{`{"input":` + digestOf(command) + `}`, "another text", "data.input is missing"},
 		{`{"input":{},"directories":` + digestOf("{}") + `}`, "", "data.directories is missing"},
+		{`{}`, attachment.LossMarker().Text, "marker of a lost input"},
 		{`{"meta":{"key":` + digestOf("ab") + `}}`, "ab", ""},
 		{`{"meta":{"key":` + digestOf("ab") + `}}`, "", "data.meta.key is missing"},
 		{`{"meta":{"conversation":` + digestOf("{}") + `}}`, "", "data.meta.conversation is missing"},

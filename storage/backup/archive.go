@@ -192,7 +192,7 @@ func (a *Archive) Covers(
 	return reached, nil
 }
 
-// Start returns where the archive begins. If it has no backup or cannot be read, the error says what to do.
+// Start returns where the archive begins. If it has no backup, cannot be read or awaits a repair, the error says so.
 func (a *Archive) Start(ctx context.Context) (Start, error) {
 	return readWithin(ctx, a, readTimeout, func() (Start, error) {
 		_, err := a.dir.latestCheckpoint(ctx)
@@ -204,6 +204,9 @@ func (a *Archive) Start(ctx context.Context) (Start, error) {
 				err, format.Shell(string(a.dir)))
 		}
 
+		if err := a.dir.checkNoRepairPending(); err != nil {
+			return Start{}, err
+		}
 		return a.dir.Start()
 	})
 }
@@ -385,6 +388,7 @@ func (a *Archive) PrunedAttachments(
 
 	last = first + int64(len(entries)) - 1
 	ctx := context.Background()
+	erasures = append([]entry.Erasure{}, erasures...) // nil would mean that they are unknown
 	records, next, err := a.readAttachments(ctx, attachmentsReadTimeout, erasures, first, last, bytesMax)
 	if errors.Is(err, errUnresponsive) {
 		firstRetained, _ := view.First() // reading the entries has already read it

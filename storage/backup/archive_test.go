@@ -34,7 +34,7 @@ func writeArchive(t *testing.T, r *testregion.Region) Dir {
 	unsigned := r.Seal()
 	check.NoError(t, replaceFile(dir.path(checkpointName), r.Certify(unsigned)))
 	check.NoError(t, replaceFile(dir.DocumentPath(r.Document()), r.Document().Canonical()))
-	check.Must(check.Must(attachmentstore.OpenBackup(dir.AttachmentDir())).Rebuild(nil))
+	check.NoError(t, check.Must(attachmentstore.OpenBackup(dir.AttachmentDir())).RenewManifest())
 
 	log := r.View().Ledger()
 	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, unsigned.Size) {

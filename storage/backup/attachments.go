@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -28,6 +29,9 @@ const (
 	attachmentsName = "attachments"
 	// incompleteName is a file with the first entry whose input the node did not supply. Later runs begin there.
 	incompleteName = "attachments-incomplete"
+	// pendingName is a file with the error that made a run salvage a file. The manifest no longer shows that loss, so
+	// this file does, until a repair has copied or reported what is missing.
+	pendingName = "repair-pending"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
 	rereadPeriod = 5 * time.Minute
@@ -51,8 +55,8 @@ func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (page *wi
 
 // repairAdvice says what to do about a damaged file.
 func (d Dir) repairAdvice() string {
-	return "restore the file from another copy, or run `bizra ledger backup --all --out " + format.Shell(string(d)) +
-		"` against a voter"
+	return "restore the file from another copy if you have one, and run `bizra ledger backup --all --out " +
+		format.Shell(string(d)) + "` against a voter"
 }
 
 // AttachmentPage returns the attachments from an entry on, as a node serves them.
@@ -100,9 +104,18 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 
 	store.Forbid(erasures)
 
+	if r.was == nil {
+		if err := store.RenewManifest(); err != nil {
+			return err
+		}
+	}
+
 	// This comes first, because the node may read its pruned attachments from this directory.
-	if r.was == nil || r.All {
-		if r.report.Salvaged, err = store.Rebuild(r.isSigned); err != nil {
+	if r.isRepair() {
+		if err := r.salvage(store, store.Verify()); err != nil {
+			return err
+		}
+		if err := store.RenewManifest(); err != nil {
 			return err
 		}
 	}
@@ -148,7 +161,48 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 	if err := store.Close(); err != nil {
 		return err
 	}
-	return r.countMissingInputs(ctx, store)
+	if err := r.countMissingInputs(ctx, store); err != nil {
+		return err
+	}
+
+	if r.isRepairComplete() {
+		return durable.RemoveIfExists(r.Dir.path(pendingName))
+	}
+	if pending := r.Dir.checkNoRepairPending(); pending != nil {
+		r.report.Damage = cmp.Or(r.report.Damage, pending.Error())
+	}
+	return nil
+}
+
+// isRepair reports whether this run checks the files that exist. Without a checkpoint, nothing vouches for them.
+func (r *run) isRepair() bool { return r.All || r.was == nil }
+
+// isRepairComplete reports whether this run has requested every attachment from a voter that could read them all.
+func (r *run) isRepairComplete() bool {
+	return r.isRepair() && !r.report.NoAttachments && r.report.Damage == ""
+}
+
+// salvage replaces the damaged files with their intact records, if found reports damage. It returns any other error.
+func (r *run) salvage(store *attachmentstore.Store, found error) error {
+	if !errors.Is(found, attachmentstore.ErrDamaged) {
+		return found
+	}
+	if err := replaceFile(r.Dir.path(pendingName), []byte(found.Error())); err != nil {
+		return err
+	}
+
+	salvaged, err := store.Salvage(r.isSigned)
+	r.report.Salvaged = append(r.report.Salvaged, salvaged...)
+	return err
+}
+
+// checkNoRepairPending returns an error if a run has salvaged a file, and no repair has been completed since.
+func (d Dir) checkNoRepairPending() error {
+	found, err := d.read(pendingName)
+	if errors.Is(err, wire.ErrNotFound) {
+		return nil
+	}
+	return cmp.Or(err, fmt.Errorf("the backup awaits a repair (%s): %s", found, d.repairAdvice()))
 }
 
 // eraseAttachments applies erasures to the backup's store, as [attachmentstore.Store.Erase] does.
@@ -159,12 +213,9 @@ func (r *run) eraseAttachments(store *attachmentstore.Store, erasures []entry.Er
 	}
 
 	// An erased text may be hidden behind the damage, so those files must go.
-	salvaged, err := store.Salvage(r.isSigned)
-	if err != nil {
+	if err := r.salvage(store, err); err != nil {
 		return err
 	}
-	r.report.Salvaged = append(r.report.Salvaged, salvaged...)
-
 	_, err = store.Erase(erasures, from)
 	return err
 }
@@ -241,7 +292,7 @@ func (r *run) countMissingInputs(ctx context.Context, store *attachmentstore.Sto
 // acceptLoss records, after a repair, which of the inputs that the node has pruned are still missing. No voter has
 // them, so later runs and audits could otherwise never pass.
 func (r *run) acceptLoss(store *attachmentstore.Store) error {
-	if !r.All || r.report.NoAttachments || r.report.Damage != "" {
+	if !r.isRepairComplete() {
 		return nil
 	}
 
@@ -290,6 +341,10 @@ func (r *run) readAttachments(ctx context.Context, from int64) (*wire.EntryAttac
 
 	page, err := r.Source.EntryAttachments(ctx, from, r.Token)
 	if copiedAndPruned && IsPruned(err) {
+		// An archive that the node cannot read now may still have them, so they must not count as lost.
+		if !errors.Is(err, merkle.ErrPruned) {
+			r.report.Damage = cmp.Or(r.report.Damage, err.Error())
+		}
 		return skipped, nil
 	}
 	if r.skipIfDamaged(from, err) {

@@ -102,7 +102,13 @@ func findCallEnd(tiles *audit.Tiles, call *entry.Entry, size int64) (index int64
 
 // Attachments returns the attachments of an entry. It is a [certificate.AttachmentsFunc].
 func (d Dir) Attachments(index int64) ([]attachment.Attachment, error) {
-	records, _, err := d.readAttachments(nil, index, index, math.MaxInt32)
+	// A file that was restored from an older copy may have texts that are erased.
+	erasures, err := d.erasuresSince(context.Background(), index)
+	if err != nil {
+		return nil, err
+	}
+
+	records, _, err := d.readAttachments(erasures, index, index, math.MaxInt32)
 	if err != nil {
 		return nil, fmt.Errorf("read the attachments of entry %d: %w: %s", index, err, d.repairAdvice())
 	}

@@ -54,7 +54,7 @@ func (c *Contents) Err() error {
 		return nil
 	}
 	return fmt.Errorf("%w: the backup is damaged (%v): "+
-		"restore the files from another copy, or run the backup again with --all against a voter", audit.ErrInvalid, c)
+		"restore the files from another copy if you have one, and run the backup again with --all against a voter", audit.ErrInvalid, c)
 }
 
 // Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents
@@ -95,6 +95,9 @@ func (d Dir) checkFiles(ctx context.Context) (*Contents, error) {
 	}
 
 	contents := &Contents{First: start.First}
+	if err := d.checkNoRepairPending(); err != nil {
+		contents.Faults = append(contents.Faults, err.Error())
+	}
 	if err := d.checkCertificates(ctx, latest.Size); err != nil {
 		contents.Faults = append(contents.Faults, err.Error())
 	}

@@ -123,7 +123,7 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 	// that file has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName,
-			attachmentsName, incompleteName, snapshotsName, startName, baseName, erasuresName)
+			attachmentsName, incompleteName, pendingName, snapshotsName, startName, baseName, erasuresName)
 	}
 
 	for _, f := range files {

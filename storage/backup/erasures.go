@@ -2,10 +2,13 @@ package backup
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/sdk/go/audit"
 )
 
 // erasureSet collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so
@@ -57,4 +60,29 @@ func (x *erasureSet) add(e *entry.Entry) {
 
 		x.list = append(x.list, erased)
 	}
+}
+
+// erasuresSince returns the erasures that may cover the entry with an index. It reads all later entries.
+func (d Dir) erasuresSince(ctx context.Context, index int64) (_ []entry.Erasure, err error) {
+	latest, err := d.latestCheckpoint(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	found := newErasureSet()
+	if found.list, err = d.laterErasures(); err != nil {
+		return nil, err
+	}
+	err = d.eachEntry(ctx, ledger.TileStart(index), latest.Size, func(_ int64, text []byte) error {
+		if !mayErase(text) {
+			return nil
+		}
+
+		e, err := audit.ParseEntry(text)
+		if err == nil {
+			found.add(e)
+		}
+		return err
+	})
+	return found.list, err
 }

@@ -48,7 +48,7 @@ var ErrOlder = errors.New("the backup is newer than the node")
 var ErrDamaged = errors.New("is damaged")
 
 // ErrIncomplete is returned by [Report.Err].
-var ErrIncomplete = errors.New("the backup is valid but not up to date")
+var ErrIncomplete = errors.New("the backup is incomplete")
 
 // ErrPartial is returned if a run would begin a backup that lacks entries of the node's archive.
 var ErrPartial = errors.New("a new backup would be missing the earliest entries")

@@ -434,7 +434,7 @@ func (r *run) copyPermanentAttachments(ctx context.Context, add func(block []byt
 		}
 		return add(block)
 	}
-	if err := r.Dir.eachKeptEntry(ctx, r.start.First, copyAttachments); err != nil || !r.All {
+	if err := r.Dir.eachKeptEntry(ctx, r.start.First, copyAttachments); err != nil || !r.isRepair() {
 		return err
 	}
 

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
@@ -197,4 +198,66 @@ func TestBackup_NamesDamagedSnapshotOfNode(t *testing.T) {
 	r.prune()
 	check.NoError(t, new(r.runBackup()).Err())
 	check.Equal(t, len(check.Must(r.dir.Snapshots().List())), 1)
+}
+
+func TestBackup_KeepsReportingDamageThatErasureSalvaged(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r, _ := newPrunedCalls(t)
+	path := check.Must(filepath.Glob(r.path("attachments/00000001-*")))[0]
+	check.NoError(t, os.Remove(path))
+
+	operator := (&fsmtest.Federation{Document: r.node.Document}).Keyholder(r.node.Operator, r.node.Clock.Wall().UnixMilli())
+	operator.AgentID = client.Operator(r.node.Operator).AgentID
+	r.mustAccept(operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "session": "call-0"}, ""))
+	for range 2 {
+		check.ErrorIs(t, new(r.runBackup()).Err(), backup.ErrIncomplete)
+	}
+
+	r.prune()
+	_, err := r.auditAndCheck()
+	if fault := r.findFault("archive-unreadable"); !strings.Contains(fault, path) || !strings.Contains(fmt.Sprint(err), path) {
+		t.Errorf("the fault is %q and the audit gives %v, want both to name %s", fault, err, path)
+	}
+
+	check.Equal(t, r.repair().Lost, 4)
+	check.NoError(t, new(r.runBackup()).Err())
+	r.prune()
+	check.Equal(t, r.findFault("archive-unreadable"), "")
+}
+
+func TestBackup_AcceptsNoLossWhileArchiveIsUnmounted(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r, indexes := newPrunedCalls(t)
+	archive := string(r.dir)
+	r.dir = backup.Dir(t.TempDir())
+	r.runBackup()
+
+	check.NoError(t, os.Remove(check.Must(filepath.Glob(r.path("attachments/00000001-*")))[0]))
+	check.NoError(t, os.Rename(archive, archive+".away"))
+	repaired := r.repair()
+	check.ErrorIs(t, repaired.Err(), backup.ErrIncomplete)
+	check.Equal(t, repaired.Lost, 0)
+
+	check.NoError(t, os.Rename(archive+".away", archive), r.repair().Err())
+	check.Equal(t, len(check.Must(r.dir.Attachments(indexes[0]))), 1)
+}
+
+func TestBackup_OmitsErasedTextOfRestoredFile(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newBackupRig(t)
+	index := r.submitCall("s", "secret")
+	r.runBackup()
+	path := check.Must(filepath.Glob(r.path("attachments/00000001-*")))[0]
+	older := check.Must(os.ReadFile(path))
+
+	r.erase("session", "s")
+	r.runBackup()
+	check.NoError(t, os.WriteFile(path, older, 0o600))
+	check.Equal(t, len(check.Must(r.dir.Attachments(index))), 0)
+
+	check.NoError(t, r.repair().Err())
+	check.Equal(t, bytes.Contains(check.Must(os.ReadFile(path)), []byte("secret")), false)
 }

@@ -54,7 +54,7 @@ If the node's archive is missing, that requires --allow-partial, because it may 
 With --all, the command repairs the backup. It keeps what is intact in each damaged file, and copies the
 rest again. Inputs that the node has pruned are then lost: that is reported once, and recorded.
 
-The exit code is 5 if the backup is valid but not up to date, because the latest entries have no
+The exit code is 5 if the backup is incomplete, because the latest entries have no
 certificate, the region has no leader, or inputs are damaged or lost. With --every, the command exits if
 the node rejects its token or another permanent error occurs.`,
 		Example: `  bizra ledger backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
@@ -129,7 +129,7 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 				"leader")
 		}
 		for _, path := range result.Salvaged {
-			fmt.Fprintf(w, "repaired: %s was damaged, and was replaced with its intact attachments\n", path)
+			fmt.Fprintf(w, "repaired: %s was damaged or missing; any intact attachments in it were kept\n", path)
 		}
 		if result.MissingInputs.Count > 0 {
 			fmt.Fprintln(w, "not in the backup:", result.MissingInputs)
