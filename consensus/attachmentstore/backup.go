@@ -20,8 +20,10 @@ import (
 // wrong size. A new store has no manifest either, until [Store.RenewManifest] writes one.
 func OpenBackup(dir string) (*Store, error) {
 	store, leftovers, err := loadBackup(dir)
-	for _, seg := range leftovers {
-		err = cmp.Or(err, os.Rename(store.path(seg), store.tombstonePath(seg.number)))
+	if err == nil && len(leftovers) > 0 {
+		if err = store.moveLeftovers(leftovers); err == nil {
+			store, _, err = loadBackup(dir)
+		}
 	}
 	if err == nil {
 		store.hasManifest = store.manifestDamage == nil // a new manifest would hide what is missing
@@ -34,6 +36,39 @@ func OpenBackup(dir string) (*Store, error) {
 		return nil, fmt.Errorf("open attachments: %w", err)
 	}
 	return store, nil
+}
+
+// moveLeftovers marks each open copy of a finalized segment for removal, or puts it in the place of a missing file.
+func (s *Store) moveLeftovers(leftovers []*segment) error {
+	for _, seg := range leftovers {
+		target := s.tombstonePath(seg.number)
+		if twin := s.findSegment(seg.number); twin != nil {
+			if _, err := os.Stat(s.path(twin)); errors.Is(err, fs.ErrNotExist) {
+				target = s.path(twin)
+			}
+		}
+		if err := os.Rename(s.path(seg), target); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// EraseBehindDamage is [Store.Erase] for a backup with damaged files, which may hide an erased text. It salvages them,
+// but keeps them in the manifest, so that reads of their entries fail until a repair.
+func (s *Store) EraseBehindDamage(erasures []entry.Erasure, from int64, isSigned SignedFunc) error {
+	damaged := slices.DeleteFunc(slices.Clone(s.segments), func(seg *segment) bool { return seg.damage == nil })
+	if _, err := s.Salvage(isSigned); err != nil {
+		return err
+	}
+	if _, err := s.Erase(erasures, from); err != nil {
+		return err
+	}
+
+	s.segments = append(s.segments, damaged...)
+	slices.SortFunc(s.segments, compareNumbers)
+	s.publishDamage()
+	return s.writeManifest()
 }
 
 // RenewManifest makes a backup's manifest list the files that the store has now.

@@ -25,3 +25,14 @@ func TestOpenBackup_RemovesOpenCopyOfFinalizedSegment(t *testing.T) {
 	checkTexts(t, check.Must(attachmentstore.ReadBackup(dir)), 7, "first", "second")
 	check.ErrorIs(t, errorOf(os.Stat(open)), os.ErrNotExist)
 }
+
+func TestOpenBackup_KeepsOpenCopyOfMissingSegment(t *testing.T) {
+	dir := t.TempDir()
+	store := check.Must(attachmentstore.OpenBackup(dir))
+	check.NoError(t, store.RenewManifest())
+	mustAppend(t, store, newRecord(7, "s", "a", "only"))
+	check.NoError(t, store.Close(), os.Rename(filepath.Join(dir, "00000001-7-7"), filepath.Join(dir, "00000001")))
+
+	check.NoError(t, check.Must(attachmentstore.OpenBackup(dir)).Damage())
+	checkTexts(t, check.Must(attachmentstore.ReadBackup(dir)), 7, "only")
+}

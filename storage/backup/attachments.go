@@ -29,8 +29,8 @@ const (
 	attachmentsName = "attachments"
 	// incompleteName is a file with the first entry whose input the node did not supply. Later runs begin there.
 	incompleteName = "attachments-incomplete"
-	// pendingName is a file with the error that made a run salvage a file. The manifest no longer shows that loss, so
-	// this file does, until a repair has copied or reported what is missing.
+	// pendingName is a file with the error that made a run salvage a file. The manifest may no longer show that
+	// loss, so this file does, until a repair has copied or reported what is missing.
 	pendingName = "repair-pending"
 	// Each run reads the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
@@ -112,10 +112,7 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 
 	// This comes first, because the node may read its pruned attachments from this directory.
 	if r.isRepair() {
-		if err := r.salvage(store, store.Verify()); err != nil {
-			return err
-		}
-		if err := store.RenewManifest(); err != nil {
+		if err := r.salvage(store); err != nil {
 			return err
 		}
 	}
@@ -182,18 +179,24 @@ func (r *run) isRepairComplete() bool {
 	return r.isRepair() && !r.report.NoAttachments && r.report.Damage == ""
 }
 
-// salvage replaces the damaged files with their intact records, if found reports damage. It returns any other error.
-func (r *run) salvage(store *attachmentstore.Store, found error) error {
-	if !errors.Is(found, attachmentstore.ErrDamaged) {
-		return found
+// salvage reads all files, and replaces the damaged ones with their intact records.
+func (r *run) salvage(store *attachmentstore.Store) (err error) {
+	damage := store.Verify()
+	if !errors.Is(damage, attachmentstore.ErrDamaged) {
+		return damage
 	}
-	if err := replaceFile(r.Dir.path(pendingName), []byte(found.Error())); err != nil {
+	if err := r.markRepairPending(damage); err != nil {
 		return err
 	}
 
-	salvaged, err := store.Salvage(r.isSigned)
-	r.report.Salvaged = append(r.report.Salvaged, salvaged...)
-	return err
+	if r.report.Salvaged, err = store.Salvage(r.isSigned); err != nil {
+		return err
+	}
+	return store.RenewManifest()
+}
+
+func (r *run) markRepairPending(damage error) error {
+	return replaceFile(r.Dir.path(pendingName), []byte(damage.Error()))
 }
 
 // checkNoRepairPending returns an error if a run has salvaged a file, and no repair has been completed since.
@@ -212,12 +215,10 @@ func (r *run) eraseAttachments(store *attachmentstore.Store, erasures []entry.Er
 		return err
 	}
 
-	// An erased text may be hidden behind the damage, so those files must go.
-	if err := r.salvage(store, err); err != nil {
+	if err := r.markRepairPending(err); err != nil {
 		return err
 	}
-	_, err = store.Erase(erasures, from)
-	return err
+	return store.EraseBehindDamage(erasures, from, r.isSigned)
 }
 
 // isSigned is an [attachmentstore.SignedFunc] for the backup's entries.
@@ -292,7 +293,7 @@ func (r *run) countMissingInputs(ctx context.Context, store *attachmentstore.Sto
 // acceptLoss records, after a repair, which of the inputs that the node has pruned are still missing. No voter has
 // them, so later runs and audits could otherwise never pass.
 func (r *run) acceptLoss(store *attachmentstore.Store) error {
-	if !r.isRepairComplete() {
+	if !r.All || !r.isRepairComplete() {
 		return nil
 	}
 

@@ -97,7 +97,12 @@ func (d Dir) FindAttachmentDamage(size int64, erasures []entry.Erasure) []error 
 			applied = append(applied, erasure)
 		}
 	}
-	return attachmentstore.InspectBackup(d.AttachmentDir(), applied, func(attachmentstore.InspectedRecord) {})
+
+	faults := attachmentstore.InspectBackup(d.AttachmentDir(), applied, func(attachmentstore.InspectedRecord) {})
+	if pending := d.checkNoRepairPending(); pending != nil && len(faults) == 0 {
+		return []error{pending}
+	}
+	return faults
 }
 
 // laterErasures returns the erasures that [Dir.Erase] has applied without their entries.

@@ -203,7 +203,7 @@ func TestBackup_NamesDamagedSnapshotOfNode(t *testing.T) {
 func TestBackup_KeepsReportingDamageThatErasureSalvaged(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r, _ := newPrunedCalls(t)
+	r, indexes := newPrunedCalls(t)
 	path := check.Must(filepath.Glob(r.path("attachments/00000001-*")))[0]
 	check.NoError(t, os.Remove(path))
 
@@ -214,6 +214,7 @@ func TestBackup_KeepsReportingDamageThatErasureSalvaged(t *testing.T) {
 		check.ErrorIs(t, new(r.runBackup()).Err(), backup.ErrIncomplete)
 	}
 
+	r.wantResponse(fmt.Sprintf("/v1/proofs/%d/attachments", indexes[4]), http.StatusServiceUnavailable, "archive")
 	r.prune()
 	_, err := r.auditAndCheck()
 	if fault := r.findFault("archive-unreadable"); !strings.Contains(fault, path) || !strings.Contains(fmt.Sprint(err), path) {
