@@ -92,7 +92,7 @@ func (s *Server) getProofAttachments(r *http.Request, a args) (*reply, error) {
 		visible := make([]attachment.Attachment, 0, len(records))
 		for i := range records {
 			// A loss marker is not signed, and would make a bundle invalid.
-			if attached := &records[i].Attachment; isVisible(attached) && e.SignsAttachment(attached.Sum()) {
+			if attached := &records[i].Attachment; isVisible(attached) && !attached.IsLossMarker() {
 				visible = append(visible, *attached)
 			}
 		}

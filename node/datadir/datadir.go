@@ -167,7 +167,7 @@ func Open(dir string) (*DataDir, error) {
 	identity, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
 		// With Raft's log in it, the directory is neither new nor an empty mount point.
-		if _, statErr := os.Stat(opened.Path(DirRaft)); statErr == nil {
+		if info, statErr := os.Stat(opened.Path(DirRaft)); statErr == nil && info.IsDir() {
 			return nil, fmt.Errorf("%w: %w", ErrUnusable, damagedFileError(opened.Path(FileNode), fs.ErrNotExist))
 		}
 		return nil, fmt.Errorf("%w: %s has no %s; check the path and that its volume is mounted, or create a new "+

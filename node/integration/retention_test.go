@@ -150,6 +150,7 @@ func TestRetention_DeletesNothingUnarchived(t *testing.T) {
 	away := archive + ".away"
 	v.must(os.CopyFS(away, os.DirFS(archive)))
 	v.backUp(away)
+	v.must(os.Rename(filepath.Join(archive, "attachments"), archive+".older"))
 	v.must(os.RemoveAll(archive))
 	v.pruneAndExpect("the archive is unmounted", tileWidth, wire.WaitsForArchive)
 
@@ -158,12 +159,14 @@ func TestRetention_DeletesNothingUnarchived(t *testing.T) {
 	v.must(err)
 	v.must(os.WriteFile(filepath.Join(away, third), intact[:len(intact)/2], 0o600))
 	v.must(os.Rename(filepath.Join(away, "attachments"), archive+".attachments"))
+	v.must(os.Rename(archive+".older", filepath.Join(away, "attachments")))
 	v.must(os.Rename(away, archive))
 	v.pruneAndExpect("a tile is damaged", 2*tileWidth, wire.WaitsForArchive)
 
 	v.must(os.WriteFile(filepath.Join(archive, third), intact, 0o600))
 	v.pruneAndExpect("an attachment is missing", 3*tileWidth, wire.WaitsForArchive)
 
+	v.must(os.RemoveAll(filepath.Join(archive, "attachments")))
 	v.must(os.Rename(archive+".attachments", filepath.Join(archive, "attachments")))
 	v.pruneAndExpect("the archive is repaired", 4*tileWidth, "")
 }

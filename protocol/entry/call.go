@@ -24,15 +24,16 @@ const (
 // verdict, such as allowed or denied.
 func (e *Entry) IsCall() bool { return e.Outcome.Verdict != "" }
 
-// SignsAttachment reports whether the entry's proof has the digest of an attachment.
-func (e *Entry) SignsAttachment(digest [32]byte) bool {
-	matches := func(d attachment.Digest) bool { return d.SHA256 == digest }
-	return e.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(e.Envelope.Payload.Data), matches)
-}
-
-// AdmitsAttachment reports whether a store may have an attachment for the entry: a signed one, or the loss marker.
+// AdmitsAttachment reports whether a store may have the attachment with a digest for this entry: one that its proof
+// has signed, or the [attachment.LossMarker].
 func (e *Entry) AdmitsAttachment(digest [32]byte) bool {
-	return e.SignsAttachment(digest) || (e.Envelope != nil && digest == new(attachment.LossMarker()).Sum())
+	if e.Envelope == nil {
+		return false
+	}
+
+	matches := func(d attachment.Digest) bool { return d.SHA256 == digest }
+	isSigned := slices.ContainsFunc(attachment.DigestsIn(e.Envelope.Payload.Data), matches)
+	return isSigned || digest == new(attachment.LossMarker()).Sum()
 }
 
 // Tool returns the tool of the entry's call, which may be "". Storing a memory counts as a call of the tool "memory".

@@ -31,7 +31,7 @@ type Contents struct {
 
 	Present int64    `json:"attachments_present"`
 	Damaged int64    `json:"attachments_damaged"`
-	Missing int64    `json:"attachments_missing"`
+	Missing int64    `json:"inputs_missing"`
 	Faults  []string `json:"faults,omitempty"` // each names a file
 
 	// Inputs describes the Missing ones, which are the inputs that have no record in the backup.
@@ -40,7 +40,7 @@ type Contents struct {
 
 // String returns the counts and the faults.
 func (c *Contents) String() string {
-	text := fmt.Sprintf("attachments: %d present, %d damaged, %d missing", c.Present, c.Damaged, c.Missing)
+	text := fmt.Sprintf("attachments: %d present, %d damaged; missing inputs: %d", c.Present, c.Damaged, c.Missing)
 	for _, fault := range c.Faults {
 		text += "; " + fault
 	}

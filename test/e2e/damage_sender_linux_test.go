@@ -17,7 +17,7 @@ import (
 // With one voter dead, the region has no majority unless the damaged leader keeps voting.
 func TestDamagedLeader_LetsIntactVoterCompleteReplacement(t *testing.T) {
 	t.Parallel()
-	r := bootstrapRegion(t)
+	r := bootstrapRegion(t, "--trailing-entries", "4") // so that a new voter needs a snapshot
 	inputs := submitCalls(t, r)
 
 	damaged := r.Leader()

@@ -50,7 +50,7 @@ func newCmdAudit() *cobra.Command {
 		Args:  cli.ExactArgs(),
 		Long: `Read a region's entire ledger from a node or backup, and verify it by replaying every entry. The audit
 checks each proof's signature and inclusion in the attested tree, and each certificate's root, state,
-time and signatures. For a backup, it also counts present, corrupt and missing attachments. A backup
+time and signatures. For a backup, it also checks the attachments, and names damaged files. A backup
 that starts from a snapshot is replayed from that point.
 
 The leader's analysis of each tool call is rerun if the input is available. A mismatch under the same
