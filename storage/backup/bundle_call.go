@@ -105,7 +105,8 @@ func (d Dir) Attachments(index int64) ([]attachment.Attachment, error) {
 	// A file that was restored from an older copy may have texts that are erased.
 	erasures, err := d.erasuresSince(context.Background(), index)
 	if err != nil {
-		return nil, fmt.Errorf("%w, because a later entry may have erased them: %s", certificate.ErrLeftOut, err.Error())
+		return nil, fmt.Errorf("%w, because a later entry may have erased them: %s",
+			certificate.ErrLeftOut, err.Error())
 	}
 
 	records, _, err := d.readAttachments(erasures, index, index, math.MaxInt32)

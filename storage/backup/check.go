@@ -53,8 +53,8 @@ func (c *Contents) Err() error {
 	if c.Damaged == 0 && len(c.Faults) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the backup is damaged (%v): "+
-		"restore the files from another copy if you have one, and run the backup again with --all against a voter", audit.ErrInvalid, c)
+	return fmt.Errorf("%w: the backup is damaged (%v): restore the files from another copy if you have one, "+
+		"and run the backup again with --all against a voter", audit.ErrInvalid, c)
 }
 
 // Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents

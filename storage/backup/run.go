@@ -509,7 +509,15 @@ func (m *nodeSource) Tile(ctx context.Context, t tlog.Tile, token string) ([]byt
 			return data, nil
 		}
 	}
-	return m.Source.Tile(ctx, t, token)
+
+	// The node's old hashes expire, and its archive may be this directory. The caller verifies the result.
+	data, err := m.Source.Tile(ctx, t, token)
+	if IsPruned(err) && t.L >= 0 {
+		if computed, computeErr := m.dir.computeHashTile(t); computeErr == nil {
+			return computed, nil
+		}
+	}
+	return data, err
 }
 
 func (m *nodeSource) DocumentText(ctx context.Context, digest string) ([]byte, error) {

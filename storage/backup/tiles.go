@@ -74,6 +74,38 @@ func (d Dir) nextWiderTile(t tlog.Tile) tlog.Tile {
 	return found
 }
 
+// computeHashTile returns a tile of hashes from the entries below it, without checking it against a root.
+func (d Dir) computeHashTile(t tlog.Tile) (data []byte, err error) {
+	if t.L == 0 {
+		rest, err := d.tile(tlog.Tile{H: t.H, L: -1, N: t.N, W: t.W})
+		for err == nil && len(rest) > 0 {
+			var text []byte
+			text, rest, err = torchwood.ReadTileEntry(rest)
+			data = append(data, new(tlog.RecordHash(text))[:]...)
+		}
+		return data, err
+	}
+
+	for i := range int64(t.W) {
+		hashes, err := d.computeHashTile(tlog.Tile{H: t.H, L: t.L - 1, N: t.N<<t.H + i, W: torchwood.TileWidth})
+		if err != nil {
+			return nil, err
+		}
+		data = append(data, new(rootOf(hashes))[:]...)
+	}
+	return data, nil
+}
+
+// rootOf returns the Merkle root over the hashes of a full tile.
+func rootOf(hashes []byte) (root tlog.Hash) {
+	if len(hashes) <= tlog.HashSize {
+		copy(root[:], hashes)
+		return root
+	}
+	half := len(hashes) / 2
+	return tlog.NodeHash(rootOf(hashes[:half]), rootOf(hashes[half:]))
+}
+
 func (d Dir) tilePath(t tlog.Tile) string { return d.path(torchwood.TilePath(t)) }
 
 func (d Dir) damagedTile(t tlog.Tile, why error) error {
