@@ -8,11 +8,9 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -22,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/tarball"
 )
 
 var keepDataDir = flag.Bool("keep-data-dir", false, "create the archive of the current state version in testdata/datadirs")
@@ -153,10 +152,7 @@ func publicKeyBytes(k *pci.PrivateKey) []byte {
 
 // checkKeptDataDir unpacks an archive and starts a node on it, as an upgrade does.
 func checkKeptDataDir(t *testing.T, archive string) {
-	dir := t.TempDir()
-	if err := unpackDataDir(archive, dir); err != nil {
-		t.Fatal(err)
-	}
+	dir := tarball.Extract(t, archive)
 	dataDir := filepath.Join(dir, keptDataDirName)
 	b, err := os.ReadFile(filepath.Join(dir, keptManifestName))
 	if err != nil {
@@ -262,44 +258,4 @@ func packDataDir(archive, dataDir string, agent *pci.PrivateKey, manifest keptMa
 		}
 		return add(path, keptDataDirName+"/"+filepath.ToSlash(rel))
 	})
-}
-
-func unpackDataDir(archive, dir string) (err error) {
-	f, err := os.Open(archive)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-
-	unzipped, err := gzip.NewReader(f)
-	if err != nil {
-		return err
-	}
-
-	in := tar.NewReader(unzipped)
-	for {
-		h, err := in.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if !filepath.IsLocal(h.Name) || strings.Contains(h.Name, "\\") {
-			return fmt.Errorf("the archive holds %q", h.Name)
-		}
-
-		path := filepath.Join(dir, h.Name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-			return err
-		}
-
-		b, err := io.ReadAll(in)
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(path, b, 0o600); err != nil {
-			return err
-		}
-	}
 }

@@ -2,15 +2,11 @@
 package frozen_test
 
 import (
-	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"math"
 	"os"
@@ -28,6 +24,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/tarball"
 )
 
 const (
@@ -57,27 +54,6 @@ func readExpected(t *testing.T) (want expected) {
 	t.Helper()
 	check.NoError(t, json.Unmarshal(read("expected.json"), &want))
 	return want
-}
-
-// unpack extracts an archive of the corpus, and returns its directory.
-func unpack(t *testing.T, name string) string {
-	t.Helper()
-	dir := t.TempDir()
-	archive := tar.NewReader(check.Must(gzip.NewReader(bytes.NewReader(read(name)))))
-	for {
-		header, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			return dir
-		}
-		check.NoError(t, err)
-
-		path := filepath.Join(dir, header.Name)
-		if header.Typeflag == tar.TypeDir {
-			check.NoError(t, os.MkdirAll(path, 0o700))
-		} else {
-			check.NoError(t, os.WriteFile(path, check.Must(io.ReadAll(archive)), 0o600))
-		}
-	}
 }
 
 func TestCorpus_IsUnchanged(t *testing.T) {
@@ -171,7 +147,7 @@ func TestBackups_ReplayToSameState(t *testing.T) {
 func auditBackup(t *testing.T, archive, document string) ledger {
 	t.Helper()
 	report, _, err := recovery.Audit(t.Context(), t.TempDir(), audit.Config{
-		Source:   backup.Dir(unpack(t, archive)),
+		Source:   backup.Dir(tarball.Extract(t, filepath.Join(corpusDir, archive))),
 		Document: check.Must(federation.Parse(read(document))),
 	})
 	check.NoError(t, err)
@@ -181,7 +157,8 @@ func auditBackup(t *testing.T, archive, document string) ledger {
 }
 
 func TestDataDir_ReplaysToSameState(t *testing.T) {
-	report, err := recovery.Fsck(t.Context(), unpack(t, "data-dir.tar.gz"), t.TempDir(), func(string, int64, int64) {})
+	dir := tarball.Extract(t, filepath.Join(corpusDir, "data-dir.tar.gz"))
+	report, err := recovery.Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
 	check.NoError(t, err)
 
 	got := ledger{report.Entries, hex.EncodeToString(report.Root[:]), hex.EncodeToString(report.State[:])}
