@@ -127,11 +127,13 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 		return usage.Errorf("--replace only applies when inviting a single voter")
 	case role == grant.Approver && (opts.name == "" || opts.uses != 1):
 		return usage.Errorf("the audit log must identify each approver: invite approvers individually, with --name")
-	case role == grant.Operator && opts.owner != "" && grant.CheckOperatorName(opts.owner) != nil:
-		return usage.Errorf("--owner is the operator's permanent name: %w", grant.CheckOperatorName(opts.owner))
-	default:
-		return nil
+	case role == grant.Operator && opts.owner != "":
+		if err := grant.CheckOperatorName(opts.owner); err != nil {
+			return usage.Errorf("--owner is the operator's permanent name: %w", err)
+		}
 	}
+
+	return nil
 }
 
 // checkAddress checks a multiaddr, which may lack /p2p/ID.
