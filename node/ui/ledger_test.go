@@ -10,8 +10,11 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -155,4 +158,18 @@ func TestLedgerPage_FormatsDocPathsAsCode(t *testing.T) {
 	if text := s.get("/ledger/"+entry, http.StatusOK); !strings.Contains(text, document) {
 		t.Errorf("the message of a denial names no document:\n%s", withoutTags(text))
 	}
+}
+
+func TestLedgerPage_NamesOperatorWhoDecided(t *testing.T) {
+	check.E2E(t)
+
+	receipt := &outcome.Receipt{}
+	receipt.Code = pci.Success
+	receipt.Ruling = &outcome.RuleDecision{ApprovedBy: "ada"}
+	decision := wire.Entry{Index: 7, Action: "approval.grant", AgentID: "operator-600e2f02", Receipt: receipt}
+	s := newSiteWithResponses(t, sharedNode.URL, map[string]any{
+		"/v1/entries": wire.Entries{Entries: []wire.Entry{decision}},
+	})
+
+	expectWords(t, s.get("/ledger", http.StatusOK), ", as ada")
 }
