@@ -249,8 +249,8 @@ func (p *pipeline) decideWithRetry(
 ) (Decision, error) {
 	needsRegion := att.WriteAhead || len(att.Ruling.RegionalRules()) > 0
 
-	// The region charges limits and approvals for every call that it accepts, so parallel calls must not all be sent
-	// for the last place in a budget. They wait for each other only if the tier is low enough to be reached.
+	// A call that the region accepts uses up limits and approvals, even if the budget then denies it. The lock makes
+	// each call see what the previous one spent. The highest tier is rarely exhausted, so its calls stay parallel.
 	hasLowBudget := att.Call.BudgetName() != "" && !att.Call.PerTurn && att.Ruling.Tier < budget.Mega
 	if needsRegion && hasLowBudget {
 		lock, err := p.recorder.LockBudget(ctx, att.Call)
