@@ -98,8 +98,8 @@ func (c checker) panel(ctx context.Context, q query) error {
 	return nil
 }
 
-// selectors checks that each selector of a query finds series, and that these have the labels by which the query groups
-// or joins them.
+// selectors checks that each selector of a query finds series, and that these have the labels by which the query joins
+// them. A label by which it groups can come from any selector in that aggregation, as with group_left.
 func (c checker) selectors(ctx context.Context, expr string) error {
 	tree, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
@@ -107,6 +107,7 @@ func (c checker) selectors(ctx context.Context, expr string) error {
 	}
 
 	var faults []error
+	isExported := map[groupLabel]bool{}
 	parser.Inspect(tree, func(n parser.Node, path []parser.Node) error {
 		s, ok := n.(*parser.VectorSelector)
 
@@ -127,7 +128,12 @@ func (c checker) selectors(ctx context.Context, expr string) error {
 		case len(series) == 0:
 			faults = append(faults, fmt.Errorf("no node exports %s", plain.String()))
 		default:
-			for _, label := range grouping(path) {
+			for _, group := range groupLabels(path) {
+				if !isExported[group] {
+					_, isExported[group] = series[0][model.LabelName(group.label)]
+				}
+			}
+			for _, label := range joinLabels(path) {
 				if _, ok := series[0][model.LabelName(label)]; !ok {
 					faults = append(faults, fmt.Errorf("%s has no label %s", plain.String(), label))
 				}
@@ -137,21 +143,38 @@ func (c checker) selectors(ctx context.Context, expr string) error {
 		return nil
 	})
 
+	for group, ok := range isExported {
+		if !ok {
+			faults = append(faults, fmt.Errorf("no series in %s has the label %s", group.aggregation, group.label))
+		}
+	}
+
 	return errors.Join(faults...)
 }
 
-// grouping returns the labels by which the operations around a selector group or join.
-func grouping(path []parser.Node) (labels []string) {
+// groupLabel is a label by which an aggregation groups.
+type groupLabel struct {
+	aggregation *parser.AggregateExpr
+	label       string
+}
+
+// groupLabels returns the labels by which the aggregations around a selector group.
+func groupLabels(path []parser.Node) (labels []groupLabel) {
 	for _, n := range path {
-		switch n := n.(type) {
-		case *parser.AggregateExpr:
-			if !n.Without {
-				labels = append(labels, n.Grouping...)
+		if n, ok := n.(*parser.AggregateExpr); ok && !n.Without {
+			for _, label := range n.Grouping {
+				labels = append(labels, groupLabel{n, label})
 			}
-		case *parser.BinaryExpr:
-			if n.VectorMatching != nil && n.VectorMatching.On {
-				labels = append(labels, n.VectorMatching.MatchingLabels...)
-			}
+		}
+	}
+	return labels
+}
+
+// joinLabels returns the labels by which the binary operations around a selector join.
+func joinLabels(path []parser.Node) (labels []string) {
+	for _, n := range path {
+		if n, ok := n.(*parser.BinaryExpr); ok && n.VectorMatching != nil && n.VectorMatching.On {
+			labels = append(labels, n.VectorMatching.MatchingLabels...)
 		}
 	}
 	return labels
