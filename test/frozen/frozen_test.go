@@ -144,6 +144,7 @@ func TestBackups_ReplayToSameState(t *testing.T) {
 	check.Equal(t, auditBackup(t, "pruned-backup.tar.gz", "pruned-federation.json"), want.PrunedLedger)
 }
 
+// auditBackup replays a backup. It does not repeat the guard's analyses, because they can change in a minor release.
 func auditBackup(t *testing.T, archive, document string) ledger {
 	t.Helper()
 	report, _, err := recovery.Audit(t.Context(), t.TempDir(), audit.Config{

@@ -21,7 +21,7 @@ func Extract(t testing.TB, path string) string {
 	root := check.Must(os.OpenRoot(dir))
 	defer root.Close()
 
-	compressed := bytes.NewReader(check.Must(os.ReadFile(path)))
+	compressed := bytes.NewReader(check.Must(os.ReadFile(path))) //nolint:gosec // a test names the file
 	archive := tar.NewReader(check.Must(gzip.NewReader(compressed)))
 	for {
 		header, err := archive.Next()
