@@ -274,7 +274,8 @@ func checkSignature(e *entry.Entry, _ row) string {
 // place stores the hash of a row's entry.
 func (v *verifier) place(f finding) error {
 	if f.index < 0 || f.index >= v.has.Size {
-		v.note(finding{index: f.index, fault: fmt.Sprintf("was added: the certificate covers rows 0 to %d", v.has.Size-1)})
+		fault := fmt.Sprintf("was added: the certificate covers rows 0 to %d", v.has.Size-1)
+		v.note(finding{index: f.index, fault: fault})
 		return nil
 	}
 
