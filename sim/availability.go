@@ -34,7 +34,8 @@ func (r *run) measureAvailability() *report.Availability {
 		turned := r.turnedByzantineAt(c.region)
 		requests := slices.DeleteFunc(r.listRequests(c), func(q report.Request) bool {
 			mayBeLateDueToLie := !q.Failed && !q.IsInTime() && turned-q.Sent < report.CertificateTimeout
-			return q.Response > turned || mayBeLateDueToLie
+			servedAfterLie := q.IsInTime() && q.DoneAt() > turned // no evidence that the honest region recovered
+			return q.Response > turned || mayBeLateDueToLie || servedAfterLie
 		})
 		if outage, found := report.FindOutage(requests, turned); found {
 			outage.Region = c.region
