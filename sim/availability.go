@@ -33,9 +33,7 @@ func (r *run) measureAvailability() *report.Availability {
 		result.Due -= c.tally.due
 		turned := r.turnedByzantineAt(c.region)
 		requests := slices.DeleteFunc(r.listRequests(c), func(q report.Request) bool {
-			mayBeLateDueToLie := !q.Failed && !q.IsInTime() && turned-q.Sent < report.CertificateTimeout
-			servedAfterLie := q.IsInTime() && q.DoneAt() > turned // no evidence that the honest region recovered
-			return q.Response > turned || mayBeLateDueToLie || servedAfterLie
+			return !isDecidedWhileHonest(q, turned)
 		})
 		if outage, found := report.FindOutage(requests, turned); found {
 			outage.Region = c.region
@@ -56,6 +54,22 @@ func (r *run) measureAvailability() *report.Availability {
 	}
 
 	return result
+}
+
+// isDecidedWhileHonest reports whether a request had already succeeded or failed at the time when its region turned
+// Byzantine. Only such a request shows how the honest region served its agents.
+func isDecidedWhileHonest(q report.Request, turned time.Duration) bool {
+	switch {
+	case q.Response > turned:
+		return false
+	case q.Failed:
+		return true
+	case q.IsInTime():
+		return q.DoneAt() <= turned
+	default:
+		// The lie can withhold a certificate that was not yet overdue.
+		return q.Sent+report.CertificateTimeout <= turned
+	}
 }
 
 // listRequests returns the requests that a region has served or failed to serve, in the order in which they were sent.

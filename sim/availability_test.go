@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/test/kit/check"
@@ -118,6 +119,27 @@ func TestRecovery_HasNoVerdictIfLieCutsOutageShort(t *testing.T) {
 		t.Errorf("the outage is described as %q, want %q in it", rep.Outage(), want)
 	}
 	checkNoVerdictOnRecovery(t, rep)
+}
+
+func TestIsDecidedWhileHonest_IgnoresWhatHappenedAfterLie(t *testing.T) {
+	const s = time.Second
+	const turned = 40 * s
+
+	for name, c := range map[string]struct {
+		request report.Request
+		want    bool
+	}{
+		"attested before the lie":   {report.Request{Sent: 35 * s, Response: 36 * s, Certificate: 37 * s}, true},
+		"attested after the lie":    {report.Request{Sent: 35 * s, Response: 36 * s, Certificate: 50 * s}, false},
+		"failed before the lie":     {report.Request{Sent: 35 * s, Response: 36 * s, Failed: true}, true},
+		"failed after the lie":      {report.Request{Sent: 35 * s, Response: 45 * s, Failed: true}, false},
+		"overdue before the lie":    {report.Request{Sent: 5 * s, Response: 6 * s}, true},
+		"overdue after the lie":     {report.Request{Sent: 35 * s, Response: 36 * s}, false},
+		"overdue, and then served":  {report.Request{Sent: 5 * s, Response: 6 * s, Certificate: 50 * s}, true},
+		"sent and served after lie": {report.Request{Sent: 45 * s, Response: 46 * s, Certificate: 47 * s}, false},
+	} {
+		t.Run(name, func(t *testing.T) { check.Equal(t, isDecidedWhileHonest(c.request, turned), c.want) })
+	}
 }
 
 // The leader stops itself because its disk hangs, with proposals in Raft's queue. None may wait forever.
