@@ -98,8 +98,8 @@ func (c checker) panel(ctx context.Context, q query) error {
 	return nil
 }
 
-// selectors checks that each selector of a query finds series, and that these have the labels by which the query joins
-// them. A label by which it groups can come from any selector in that aggregation, as with group_left.
+// selectors checks that each selector of a query finds series with the labels that the query needs. Both sides of a
+// join need its labels. In an aggregation, one selector with the label is enough, because group_left can copy it.
 func (c checker) selectors(ctx context.Context, expr string) error {
 	tree, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
@@ -152,13 +152,13 @@ func (c checker) selectors(ctx context.Context, expr string) error {
 	return errors.Join(faults...)
 }
 
-// groupLabel is a label by which an aggregation groups.
+// groupLabel is one label in the "by" clause of an aggregation.
 type groupLabel struct {
 	aggregation *parser.AggregateExpr
 	label       string
 }
 
-// groupLabels returns the labels by which the aggregations around a selector group.
+// groupLabels returns the labels in the "by" clauses of the aggregations that contain a selector.
 func groupLabels(path []parser.Node) (labels []groupLabel) {
 	for _, n := range path {
 		if n, ok := n.(*parser.AggregateExpr); ok && !n.Without {
