@@ -225,7 +225,8 @@ type fakeLog struct {
 
 	mu             sync.Mutex
 	hang           chan struct{} // appends wait for it, if set
-	err            error
+	err            error         // of writes
+	readErr        error
 	hung           int
 	appendDelayMax time.Duration // maximum duration of an append
 	poweredOff     bool          // without power; current and new appends are lost
@@ -256,6 +257,16 @@ func (l *fakeLog) hangOrFail() error {
 		<-hang
 	}
 	return err
+}
+
+func (l *fakeLog) GetLog(index uint64, log *raft.Log) error {
+	l.mu.Lock()
+	err := l.readErr
+	l.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	return l.InmemStore.GetLog(index, log)
 }
 
 func (l *fakeLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }

@@ -75,8 +75,9 @@ func TestLogStore_ExitsGoroutineOnError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reported error
-			log := &brokenReads{fakeLog: newFakeLog(), err: broken}
-			log.fakeLog.err = broken
+			log := newFakeLog()
+			log.err = broken
+			log.readErr = broken
 			l := newLogStore(&watchedStore{backing: log, timeout: time.Minute, onFailure: func(err error) { reported = err }},
 				func() bool { return false }, func(bool) {})
 			returned, ended := false, make(chan struct{})
@@ -93,13 +94,6 @@ func TestLogStore_ExitsGoroutineOnError(t *testing.T) {
 		})
 	}
 }
-
-type brokenReads struct {
-	*fakeLog
-	err error
-}
-
-func (b *brokenReads) GetLog(uint64, *raft.Log) error { return b.err }
 
 func TestLogStore_AlignWithSnapshot(t *testing.T) {
 	entries := func(term uint64, from, to uint64) (logs []*raft.Log) {

@@ -19,10 +19,10 @@ type pipeline struct {
 	awaitDurable   func(index uint64, stop <-chan struct{}) error
 	onAcknowledged func(*raft.AppendEntriesRequest)  // called for each successful request
 	awaitAppend    func(last uint64) (appended bool) // see [transport.pauseUntilAppend]; may be nil
-	responses      chan raft.AppendFuture
+	responses      chan raft.AppendFuture            // buffer of one, for [pipeline.stopResponseReader]
 	closed         chan struct{}
 	once           sync.Once
-	inFlight       atomic.Int64  // requests whose response Raft has not read yet
+	inFlight       atomic.Int64  // requests whose response has not been forwarded yet
 	inFlightBytes  *atomic.Int64 // size of the entries without a response; see [streamLayer]
 
 	toAnnounce atomic.Pointer[LogPosition] // the latest committed entry
@@ -54,12 +54,17 @@ func newPipeline(
 		AppendPipeline: inner,
 		awaitDurable:   awaitDurable,
 		onAcknowledged: onAcknowledged,
-		responses:      make(chan raft.AppendFuture),
+		responses:      make(chan raft.AppendFuture, 1),
 		closed:         make(chan struct{}),
 		sendLock:       make(chan struct{}, 1),
 		announceCh:     make(chan struct{}, 1),
 	}
-	go p.forwardResponses()
+
+	go func() {
+		p.forwardResponses()
+		<-p.closed
+		p.stopResponseReader()
+	}()
 	go p.runAnnouncer()
 	return p
 }
@@ -101,6 +106,25 @@ func (p *pipeline) forwardResponses() {
 		}
 	}
 }
+
+// stopResponseReader leaves a failed response in a closed pipeline, which ends Raft's goroutine that reads them. Raft
+// normally stops that goroutine first, but not if [logStore.GetLog] has ended the one that sends the requests.
+func (p *pipeline) stopResponseReader() {
+	// Make room, because the reader may be gone already.
+	select {
+	case <-p.responses:
+	default:
+	}
+	p.responses <- failedAppend{}
+}
+
+// failedAppend is a raft.AppendFuture for an empty request that did not succeed.
+type failedAppend struct{}
+
+func (failedAppend) Error() error                          { return raft.ErrPipelineShutdown }
+func (failedAppend) Start() time.Time                      { return time.Now() }
+func (failedAppend) Request() *raft.AppendEntriesRequest   { return &raft.AppendEntriesRequest{} }
+func (failedAppend) Response() *raft.AppendEntriesResponse { return &raft.AppendEntriesResponse{} }
 
 // AppendEntries implements raft.AppendPipeline. It drops most requests that have neither entries nor a new commit
 // index, and then returns a nil future, which Raft ignores. In an idle region, it blocks until the next append.

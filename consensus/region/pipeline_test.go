@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // After a failed response, Raft reads no more responses but may send another request. With Raft's own pipeline, that
@@ -64,6 +66,30 @@ func TestPipeline_ClosesAfterFailedResponse(t *testing.T) {
 		if err := errors.Join(p.Close(), a.Close(), b.Close()); err != nil {
 			t.Fatal(err)
 		}
+	})
+}
+
+// A failed read ends Raft's replication goroutine, which then cannot stop the goroutine that reads the responses.
+func TestPipeline_EndsAfterFailedReadOfLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, withoutSeals)
+		c.start()
+		leader := c.awaitLeader(10 * time.Second)
+		check.NoError(t, leader.propose(time.Second, "one"))
+		c.awaitConvergence(time.Second)
+
+		// An empty range clears the cache, so the next request to a follower must read the disk.
+		check.NoError(t, leader.current().logs.cache.DeleteRange(0, 0))
+		broken := errors.New("input/output error")
+		leader.log.mu.Lock()
+		leader.log.readErr = broken
+		leader.log.mu.Unlock()
+		check.Eventually(t, 2*pipelinePauseMax, "the leader to stop", func() bool {
+			return errors.Is(leader.current().Failed(), broken)
+		})
+
+		check.NoError(t, leader.current().Close())
+		c.stop()
 	})
 }
 
