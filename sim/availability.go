@@ -32,9 +32,7 @@ func (r *run) measureAvailability() *report.Availability {
 	for _, c := range r.work.agentGroupsOf(true) {
 		result.Due -= c.tally.due
 		turned := r.turnedByzantineAt(c.region)
-		requests := slices.DeleteFunc(r.listRequests(c), func(q report.Request) bool {
-			return !isDecidedWhileHonest(q, turned)
-		})
+		requests := report.TruncateRequests(r.listRequests(c), turned)
 		if outage, found := report.FindOutage(requests, turned); found {
 			outage.Region = c.region
 			outage.EndedByLie = !outage.Recovered
@@ -54,22 +52,6 @@ func (r *run) measureAvailability() *report.Availability {
 	}
 
 	return result
-}
-
-// isDecidedWhileHonest reports whether a request had already succeeded or failed at the time when its region turned
-// Byzantine. Only such a request shows how the honest region served its agents.
-func isDecidedWhileHonest(q report.Request, turned time.Duration) bool {
-	switch {
-	case q.Response > turned:
-		return false
-	case q.Failed:
-		return true
-	case q.IsInTime():
-		return q.DoneAt() <= turned
-	default:
-		// The lie can withhold a certificate that was not yet overdue.
-		return q.Sent+report.CertificateTimeout <= turned
-	}
 }
 
 // listRequests returns the requests that a region has served or failed to serve, in the order in which they were sent.
@@ -142,9 +124,11 @@ func (f *Fault) interruptsVoters(w *testbed) bool {
 		return false
 	}
 
-	isHonestVoter := func(n *world.Node) bool { return n.Votes && !w.IsByzantine(n.Region) }
-	hitsWholeRegions := f.cfg.Target == ""
-	return hitsWholeRegions || slices.ContainsFunc(f.victims, isHonestVoter)
+	isHonest := func(region string) bool { return !w.IsByzantine(region) }
+	if hitsWholeRegions := f.cfg.Target == ""; hitsWholeRegions {
+		return slices.ContainsFunc(f.regions, isHonest)
+	}
+	return slices.ContainsFunc(f.victims, func(n *world.Node) bool { return n.Votes && isHonest(n.Region) })
 }
 
 // measureFailover times each crash of an honest leader, until its region has acknowledged a new proof.

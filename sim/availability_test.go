@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/test/kit/check"
@@ -121,25 +120,12 @@ func TestRecovery_HasNoVerdictIfLieCutsOutageShort(t *testing.T) {
 	checkNoVerdictOnRecovery(t, rep)
 }
 
-func TestIsDecidedWhileHonest_IgnoresWhatHappenedAfterLie(t *testing.T) {
-	const s = time.Second
-	const turned = 40 * s
+// No proof is overdue when the region turns Byzantine, and the other regions have nothing to recover from.
+func TestRecovery_HasNoVerdictIfOnlyByzantineRegionWasCutOff(t *testing.T) {
+	rep := simulate(t, planOf(t, `{nodes: 4, regions: 4, rate: 2, duration: 6s, faults: [
+		{kind: cut-region, position: 1, at: 1s, for: 3s}, {kind: silent, position: 1, at: 2s, for: 1s}]}`))
 
-	for name, c := range map[string]struct {
-		request report.Request
-		want    bool
-	}{
-		"attested before the lie":   {report.Request{Sent: 35 * s, Response: 36 * s, Certificate: 37 * s}, true},
-		"attested after the lie":    {report.Request{Sent: 35 * s, Response: 36 * s, Certificate: 50 * s}, false},
-		"failed before the lie":     {report.Request{Sent: 35 * s, Response: 36 * s, Failed: true}, true},
-		"failed after the lie":      {report.Request{Sent: 35 * s, Response: 45 * s, Failed: true}, false},
-		"overdue before the lie":    {report.Request{Sent: 5 * s, Response: 6 * s}, true},
-		"overdue after the lie":     {report.Request{Sent: 35 * s, Response: 36 * s}, false},
-		"overdue, and then served":  {report.Request{Sent: 5 * s, Response: 6 * s, Certificate: 50 * s}, true},
-		"sent and served after lie": {report.Request{Sent: 45 * s, Response: 46 * s, Certificate: 47 * s}, false},
-	} {
-		t.Run(name, func(t *testing.T) { check.Equal(t, isDecidedWhileHonest(c.request, turned), c.want) })
-	}
+	checkNoVerdictOnRecovery(t, rep)
 }
 
 // The leader stops itself because its disk hangs, with proposals in Raft's queue. None may wait forever.

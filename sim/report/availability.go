@@ -34,6 +34,24 @@ func (q Request) hasCertificateInTime() bool {
 // DoneAt returns the time of the last thing that happened to the request.
 func (q Request) DoneAt() time.Duration { return max(q.Response, q.Certificate) }
 
+// TruncateRequests returns the requests as their clients would have seen them, had they given up at the time end. A
+// request that was overdue by then fails at that time. One that could still have been in time is left out.
+func TruncateRequests(requests []Request, end time.Duration) (truncated []Request) {
+	for _, q := range requests {
+		isComplete := (q.Failed || q.Certificate > 0) && q.DoneAt() <= end
+		isReceiptOverdue := min(q.Response, end)-q.Sent > receiptTimeout
+		isCertificateOverdue := end-q.Sent > CertificateTimeout
+
+		switch {
+		case isComplete:
+			truncated = append(truncated, q)
+		case isReceiptOverdue, isCertificateOverdue:
+			truncated = append(truncated, Request{Proofs: q.Proofs, Failed: true, Sent: q.Sent, Response: end})
+		}
+	}
+	return truncated
+}
+
 // Availability describes how a federation served its agents in a run with faults.
 type Availability struct {
 	Seconds  float64 `json:"seconds"`          // of the workload

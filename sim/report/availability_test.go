@@ -1,6 +1,7 @@
 package report
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +24,38 @@ func TestAvailability_CountsOnlyTimelyResponses(t *testing.T) {
 		}
 		if a.Attested != c.attested {
 			t.Errorf("%s: %d proofs count as attested, want %d", name, a.Attested, c.attested)
+		}
+	}
+}
+
+func TestTruncateRequests_IgnoresWhatHappenedLater(t *testing.T) {
+	const s = time.Second
+	const end = 40 * s
+
+	for name, c := range map[string]struct {
+		request Request
+		want    string
+	}{
+		"attested":                  {Request{Sent: 35 * s, Response: 36 * s, Certificate: 37 * s}, "unchanged"},
+		"attested late":             {Request{Sent: s, Response: 2 * s, Certificate: 37 * s}, "unchanged"},
+		"failed":                    {Request{Sent: 35 * s, Response: 36 * s, Failed: true}, "unchanged"},
+		"attested after the end":    {Request{Sent: 35 * s, Response: 36 * s, Certificate: 50 * s}, "left out"},
+		"failed after the end":      {Request{Sent: 36 * s, Response: 46 * s, Failed: true}, "left out"},
+		"certificate not yet due":   {Request{Sent: 35 * s, Response: 36 * s}, "left out"},
+		"sent after the end":        {Request{Sent: 45 * s, Response: 46 * s, Certificate: 47 * s}, "left out"},
+		"receipt overdue":           {Request{Sent: 31 * s, Response: 41 * s, Failed: true}, "fails at the end"},
+		"receipt late":              {Request{Sent: 31 * s, Response: 38 * s}, "fails at the end"},
+		"certificate overdue":       {Request{Sent: 5 * s, Response: 6 * s}, "fails at the end"},
+		"overdue, and served later": {Request{Sent: 5 * s, Response: 6 * s, Certificate: 400 * s}, "fails at the end"},
+	} {
+		want := map[string][]Request{
+			"unchanged":        {c.request},
+			"left out":         nil,
+			"fails at the end": {{Sent: c.request.Sent, Response: end, Failed: true}},
+		}[c.want]
+
+		if got := TruncateRequests([]Request{c.request}, end); !slices.Equal(got, want) {
+			t.Errorf("%s: got %+v, want %+v", name, got, want)
 		}
 	}
 }

@@ -148,8 +148,8 @@ func (a *Availability) describeOutage() string {
 		formatSeconds(worst.At))
 	switch {
 	case len(a.Outages) == 0:
-		text = sprintf("none: every proof had a receipt within %.0f s and a certificate within %.0f s",
-			receiptTimeout.Seconds(), CertificateTimeout.Seconds())
+		text = sprintf("none: in the honest regions, every proof had a receipt within %.0f s "+
+			"and a certificate within %.0f s", receiptTimeout.Seconds(), CertificateTimeout.Seconds())
 	case worst.EndedByLie:
 		text += " until it turned Byzantine"
 	case !worst.Recovered:
