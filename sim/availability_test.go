@@ -120,6 +120,17 @@ func TestRecovery_HasNoVerdictIfLieCutsOutageShort(t *testing.T) {
 	checkNoVerdictOnRecovery(t, rep)
 }
 
+// The region has stalled for 8 s when it turns Byzantine, and then answers. The crash alone would meet the target.
+func TestRecovery_HasNoVerdictIfStallEndsAfterLie(t *testing.T) {
+	check.E2E(t)
+	rep := simulate(t, planOf(t, `{nodes: 4, regions: 4, rate: 8, duration: 30s, faults: [
+		{kind: pause, position: 1, at: 2s, for: 9s}, {kind: silent, position: 1, at: 10s, for: 5s},
+		{kind: crash, position: 2, at: 20s, for: 1s}]}`))
+
+	check.Equal(t, longestOutage(t, rep).EndedByLie, true)
+	checkNoVerdictOnRecovery(t, rep)
+}
+
 // No proof is overdue when the region turns Byzantine, and the other regions have nothing to recover from.
 func TestRecovery_HasNoVerdictIfOnlyByzantineRegionWasCutOff(t *testing.T) {
 	rep := simulate(t, planOf(t, `{nodes: 4, regions: 4, rate: 2, duration: 6s, faults: [

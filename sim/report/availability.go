@@ -38,7 +38,7 @@ func (q Request) DoneAt() time.Duration { return max(q.Response, q.Certificate) 
 // request that was overdue by then fails at that time. One that could still have been in time is left out.
 func TruncateRequests(requests []Request, end time.Duration) (truncated []Request) {
 	for _, q := range requests {
-		isComplete := (q.Failed || q.Certificate > 0) && q.DoneAt() <= end
+		isComplete := (q.Failed || q.Certificate > 0) && q.DoneAt() < end
 		isReceiptOverdue := min(q.Response, end)-q.Sent > receiptTimeout
 		isCertificateOverdue := end-q.Sent > CertificateTimeout
 

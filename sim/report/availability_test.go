@@ -40,6 +40,7 @@ func TestTruncateRequests_IgnoresWhatHappenedLater(t *testing.T) {
 		"attested late":             {Request{Sent: s, Response: 2 * s, Certificate: 37 * s}, "unchanged"},
 		"failed":                    {Request{Sent: 35 * s, Response: 36 * s, Failed: true}, "unchanged"},
 		"attested after the end":    {Request{Sent: 35 * s, Response: 36 * s, Certificate: 50 * s}, "left out"},
+		"failed at the end":         {Request{Sent: 39 * s, Response: end, Failed: true}, "left out"},
 		"failed after the end":      {Request{Sent: 36 * s, Response: 46 * s, Failed: true}, "left out"},
 		"certificate not yet due":   {Request{Sent: 35 * s, Response: 36 * s}, "left out"},
 		"sent after the end":        {Request{Sent: 45 * s, Response: 46 * s, Certificate: 47 * s}, "left out"},
