@@ -20,7 +20,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -125,6 +124,12 @@ func runDivergedFollower(t *testing.T, onDisk bool) {
 	if got := old.stateOpenCount() - opened; got > 2 {
 		t.Errorf("it was sent the snapshot %d times", got)
 	}
+
+	// Its log now has a gap, which its snapshot pointer must cover at the next start.
+	check.NoError(t, old.current().Close())
+	c.restart(old)
+	check.NoError(t, l.propose(time.Second, "after the restart"))
+	c.awaitConvergence(20 * time.Second)
 	c.stop()
 }
 
@@ -160,68 +165,24 @@ func TestSnapshot_PersistSurvivesCrashAtEachStep(t *testing.T) {
 	}
 }
 
-// A follower takes its own snapshot while it receives one from the leader. Raft reads the applied index at once, but
-// writes the pointer only after the received snapshot is installed. The pointer must not go back to an index before the
-// gap in the log.
+// Raft takes a snapshot in two steps, Snapshot and Persist, and may install a received one in between. The pointer must
+// not go back to an index before the gap that this leaves in the log.
 func TestSnapshot_LocalDoesNotUndoReceived(t *testing.T) {
-	for name, onDisk := range logStoreKinds {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { runLocalSnapshotWhileReceiving(t, onDisk) })
-		})
-	}
-}
+	stream, receivedIndex, _ := newSnapshotStream(t)
+	l := newSnapshotRig(t, t.TempDir(), "a", "b")
+	check.NoError(t, l.open(), l.persist())
+	r := l.newReplica()
+	localIndex := r.appliedIndex.Load()
 
-func runLocalSnapshotWhileReceiving(t *testing.T, onDisk bool) {
-	var behind *node
-	received := 0
-	c := newCluster(t, 3, nil)
-	c.tune = func(id raft.ServerID, cfg *Config) {
-		cfg.SnapshotBytes, cfg.TrailingBytes = 1<<20, 1<<20 // smaller than the defaults
-		if onDisk {
-			cfg.OpenLog = nil
-		}
-		cfg.VerifyState = func(ctx context.Context, dir string, progress fsm.Progress) (uint64, error) {
-			if n := behind; n != nil && n.id == id { // like onApplied when a snapshot is due
-				received++
-				n.current().snapshotDue.Store(true)
-				periodic.Wake(n.current().maintenanceCh)
-				<-time.After(20 * time.Millisecond)
-			}
-			return verifyFake(ctx, dir, progress)
-		}
-	}
+	local, err := r.Snapshot()
+	check.NoError(t, err)
+	check.NoError(t, l.receiveAndRestore(r, receivedIndex, stream))
+	wantErrorText(t, local.Persist(l.createSink(localIndex)), "a newer snapshot was received")
 
-	c.start()
-	l := c.awaitLeader(10 * time.Second)
-	write := func(name string, count int) {
-		for i := range count {
-			if err := l.propose(time.Second, fmt.Sprintf("%s %d %s", name, i, strings.Repeat("x", 40<<10))); err != nil {
-				t.Fatal(err)
-			}
-		}
+	l.restart()
+	if got := l.snaps.latestIndex(); got != receivedIndex {
+		t.Errorf("after a restart, the pointer is at %d, want %d", got, receivedIndex)
 	}
-
-	write("before", 10)
-	c.awaitConvergence(time.Second)
-	behind = c.others(l)[0]
-	c.net.isolate(behind.id, c.ids, true)
-	write("while away", 200)
-	c.net.heal()
-	c.awaitConvergence(time.Minute)
-	write("after", 10)
-	c.awaitConvergence(time.Second)
-	first, err := behind.current().logs.FirstIndex()
-	if s := behind.current().Status(); err != nil || received == 0 || first < 2 || s.SnapshotIndex+1 < first {
-		t.Errorf("%d snapshots were received; the pointer is at %d, and the log begins at %d (%v)",
-			received, s.SnapshotIndex, first, err)
-	}
-	if err := behind.current().Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.newRegion(behind).Start(t.Context()); err != nil {
-		t.Errorf("start again: %v", err)
-	}
-	c.stop()
 }
 
 // A replication that belongs to an ended leadership opens a snapshot for a dead voter, while this node installs a
@@ -235,43 +196,24 @@ func TestSnapshot_OpenDoesNotDeadlockWithRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	opened := make(chan struct{})
-	first := true
-	r := &replica{
-		decoder:          newProofDecoder(),
-		syncAttachments:  func() error { return nil },
-		snapshots:        l.snaps,
-		onOpened:         func(StateMachine) error { return nil },
-		setAsideOldState: func(StateMachine) error { return nil },
-		addAttachmentsTo: func(string) error { return nil },
-		alignLog:         func(*snapshotPointer) error { return nil },
-		onConfiguration:  func(raft.Configuration) {},
-		failure:          func() error { return nil },
-		fail:             func(err error) { t.Error(err) },
-		openState: func() (StateMachine, error) {
-			if !first { // the received state is being opened; the replica's lock is held
-				go func() {
-					defer close(opened)
-					if _, c, err := l.snaps.Open("any"); err == nil {
-						_ = c.Close()
-					}
-				}()
-				<-time.After(50 * time.Millisecond) // until Open has taken the locks that it can get
-			}
-
-			first = false
-			return openFake(filepath.Join(l.dataDir, stateName))
-		},
-	}
-	if err := r.loadState(); err != nil {
-		t.Fatal(err)
-	}
-
+	r := l.newReplica()
 	l.snaps.copyState = r.copyState
+
+	// This is called for the received state, while the replica's lock is held.
+	opened := make(chan struct{})
+	r.openState = func() (StateMachine, error) {
+		go func() {
+			defer close(opened)
+			if _, c, err := l.snaps.Open("any"); err == nil {
+				_ = c.Close()
+			}
+		}()
+		<-time.After(50 * time.Millisecond) // until Open has taken the locks that it can get
+		return openFake(l.snaps.stateDir)
+	}
+
 	done := make(chan error, 1)
-	go func() {
-		done <- l.receiveAndInstall(index, stream, func(id string) error { return r.Restore(&incomingSnapshot{id: id}) })
-	}()
+	go func() { done <- l.receiveAndRestore(r, index, stream) }()
 	select {
 	case err := <-done:
 		if err != nil {

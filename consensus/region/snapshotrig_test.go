@@ -132,6 +132,33 @@ func (l *snapshotRig) receiveAndSwap(index uint64, stream []byte) error {
 	return l.receiveAndInstall(index, stream, l.snaps.swapState)
 }
 
+// receiveAndRestore receives a snapshot, and installs it through a replica, as Raft does.
+func (l *snapshotRig) receiveAndRestore(r *replica, index uint64, stream []byte) error {
+	return l.receiveAndInstall(index, stream, func(id string) error { return r.Restore(&incomingSnapshot{id: id}) })
+}
+
+// newReplica returns a replica that has loaded the rig's state from disk. It has no log and no attachments.
+func (l *snapshotRig) newReplica() *replica {
+	l.t.Helper()
+	r := &replica{
+		decoder:          newProofDecoder(),
+		snapshots:        l.snaps,
+		openState:        func() (StateMachine, error) { return openFake(l.snaps.stateDir) },
+		syncAttachments:  func() error { return nil },
+		onOpened:         func(StateMachine) error { return nil },
+		setAsideOldState: func(StateMachine) error { return nil },
+		addAttachmentsTo: func(string) error { return nil },
+		alignLog:         func(*snapshotPointer) error { return nil },
+		onConfiguration:  func(raft.Configuration) {},
+		failure:          func() error { return nil },
+		fail:             func(err error) { l.t.Error(err) },
+	}
+	if err := r.loadState(); err != nil {
+		l.t.Fatal(err)
+	}
+	return r
+}
+
 // receiveAndInstall receives a snapshot like the transport and passes it to Raft's sink. It calls install with the
 // snapshot's ID.
 func (l *snapshotRig) receiveAndInstall(index uint64, stream []byte, install func(id string) error) error {

@@ -57,7 +57,7 @@ main-sdk) ## Run the tests of the Python and TypeScript SDKs, without linters, p
 	;;
 race-core) ## Run the quick Raft, attachment store and shared outcome tests with the race detector (requires a C compiler)
 	# These tests mostly work through files or long stretches of virtual time, which is slow here. check-race runs them.
-	slow='SurvivesCrash|Recovery|RaftLog|OpenLog|TornTail|DoesNotUndo|Stream_RoundTrip|WithOneSnapshot'
+	slow='SurvivesCrash|Recovery|RaftLog|OpenLog|TornTail|Stream_RoundTrip|WithOneSnapshot'
 	slow+='|NeededDuringSnapshot|FailsOverQuickly|LogsOutageRarely'
 	BIZRA_E2E=0 race -skip "$slow" ./consensus/{region,attachmentstore} ./protocol/outcome
 	;;
