@@ -219,7 +219,8 @@ func (k *work) startRequest(ctx context.Context, group *agentGroup, job *job, du
 		case k.clocksWrong && t.proofs.Failed > failedBefore:
 			t.recordFailure(submitted, 0, due) // the region denies current timestamps
 		case target.IsByzantine():
-			t.recordFailure(submitted, 0, due) // it may have been overdue while the region was honest
+			// [report.TruncateRequests] drops this failure, unless the request was overdue before the region's lie.
+			t.recordFailure(submitted, 0, due)
 		}
 	})
 }

@@ -107,8 +107,8 @@ func (p *pipeline) forwardResponses() {
 	}
 }
 
-// stopResponseReader leaves a failed response in a closed pipeline, which ends Raft's goroutine that reads them. Raft
-// normally stops that goroutine first, but not if [logStore.GetLog] has ended the one that sends the requests.
+// stopResponseReader ends Raft's response reader by sending it a failed response. Raft normally stops the reader
+// itself, but cannot if [logStore.GetLog] has ended the replication goroutine.
 //
 // Raft counts any response as contact with the follower, which extends the leader's lease. So only Raft may call Close.
 func (p *pipeline) stopResponseReader() {

@@ -34,8 +34,8 @@ func (q Request) hasCertificateInTime() bool {
 // DoneAt returns the time of the last thing that happened to the request.
 func (q Request) DoneAt() time.Duration { return max(q.Response, q.Certificate) }
 
-// TruncateRequests returns the requests as their clients would have seen them, had they given up at the time end. A
-// request that was overdue by then fails at that time. One that could still have been in time is left out.
+// TruncateRequests returns the state of the requests at the time end. A completed request is unchanged, an overdue one
+// fails at end, and all others are left out.
 func TruncateRequests(requests []Request, end time.Duration) (truncated []Request) {
 	for _, q := range requests {
 		isComplete := (q.Failed || q.Certificate > 0) && q.DoneAt() < end
