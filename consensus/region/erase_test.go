@@ -47,9 +47,12 @@ func TestErasure_RemovesAttachmentFromEveryDisk(t *testing.T) {
 	if len(filesContaining(t, away.dataDir, secret)) == 0 {
 		t.Fatal("the voter that is away has no attachment to erase: the test does not test")
 	}
-	for i := 0; l.current().Status().SnapshotIndex <= behind+10; i++ { // so that the voter needs a snapshot
+
+	// The voter must need a snapshot, even if the leader has read one request's entries before it compacts its log.
+	for i := 0; l.current().Status().SnapshotIndex <= behind+2*maxAppendEntries; i++ {
 		c.mustOpenSession(l, agent, fmt.Sprintf("s-%d", i))
 	}
+	opened := away.stateOpens
 	if err := c.newRegion(away).Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -84,6 +87,9 @@ func TestErasure_RemovesAttachmentFromEveryDisk(t *testing.T) {
 		if _, err := verifyRealState(t.Context(), filepath.Join(n.dataDir, stateName), nil); err != nil {
 			t.Errorf("%s: %v", n.id, err)
 		}
+	}
+	if away.stateOpens < opened+2 {
+		t.Error("the voter that was away has received no snapshot")
 	}
 }
 

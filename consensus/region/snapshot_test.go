@@ -362,7 +362,7 @@ func TestSnapshot_DuringMembershipChange(t *testing.T) {
 		slow := 500 * time.Millisecond // duration of a snapshot's verification
 		c := newCluster(t, 5, func(id raft.ServerID, cfg *Config) {
 			withSmallSnapshots(id, cfg)
-			cfg.TrailingEntries = 40 // and eight times as many for the receiver of a snapshot
+			cfg.TrailingEntries = 40
 			cfg.VerifyState = func(ctx context.Context, dir string, progress fsm.Progress) (uint64, error) {
 				<-time.After(slow)
 				return verifyFake(ctx, dir, progress)
