@@ -48,7 +48,7 @@ func TestErasure_RemovesAttachmentFromEveryDisk(t *testing.T) {
 		t.Fatal("the voter that is away has no attachment to erase: the test does not test")
 	}
 
-	// The voter must need a snapshot, even if the leader has read one request's entries before it compacts its log.
+	// Write until the voter needs a snapshot. The leader may still send one batch that it read before the compaction.
 	for i := 0; l.current().Status().SnapshotIndex <= behind+2*maxAppendEntries; i++ {
 		c.mustOpenSession(l, agent, fmt.Sprintf("s-%d", i))
 	}
