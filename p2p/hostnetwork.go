@@ -82,21 +82,28 @@ func (n hostNetwork) isInUse(p peer.ID, except ...protocol.ID) bool {
 // Connected reports whether a host has a connection to a peer.
 func Connected(h host.Host, p peer.ID) bool { return h.Network().Connectedness(p) == network.Connected }
 
-// callJoin sends one request of the join protocol, and returns the response.
+// withoutDial makes a new stream fail if its connection has just been closed. libp2p would dial instead, and so bypass
+// the peer manager's backoff and its choice of peers.
+func withoutDial(ctx context.Context) context.Context {
+	return network.WithNoDial(ctx, "the peer manager decides when to dial")
+}
+
+// callJoin sends one request of the join protocol to a connected peer, and returns the response.
 func (n hostNetwork) callJoin(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error) {
 	var response joinResponse
-	if err := CallLimit(ctx, n.host, p, ProtocolJoin, JoinResponseBytesMax, request, &response); err != nil {
+	err := CallLimit(withoutDial(ctx), n.host, p, ProtocolJoin, JoinResponseBytesMax, request, &response)
+	if err != nil {
 		return nil, err
 	}
 	return &response, nil
 }
 
-// ping waits for one ping round trip to the peer.
+// ping waits for one ping round trip to a connected peer.
 func (n hostNetwork) ping(ctx context.Context, p peer.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	results := ping.Ping(ctx, n.host, p)
+	results := ping.Ping(withoutDial(ctx), n.host, p)
 	first, ok := <-results
 	if !ok {
 		return ctx.Err()
