@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// A connection can be closed after the peer manager has scheduled a handshake or a ping. A new one would bypass the
-// dial backoff, and the rule that retired voters are not dialed.
+// A connection can be closed after the peer manager has scheduled a handshake or a ping. Dialing again would bypass the
+// backoff, and the rule that retired voters are not dialed.
 func TestHostNetwork_DoesNotRedialForHandshakeOrPing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fed, newHost := fsmtest.New(1, 3), hostsInMemory(t)
