@@ -93,7 +93,7 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	r := &Router{
 		cfg: cfg, host: h, access: access, ctx: ctx, cancel: cancel,
 		deliveries: deliveryQueue{max: deliverQueueMax},
-		inbound:    inboundStreams{open: make(map[peer.ID]*refusedTopics)},
+		inbound:    inboundStreams{open: make(map[peer.ID]*inboundStream)},
 		outbound:   outboundStreams{open: make(map[peer.ID]*outboundStream)},
 		relays:     relayLimits{limits: make(map[relayKey]*rate.Limiter)},
 		isolation:  isolation{since: now, lastContact: now, lastContactByRegion: make(map[string]time.Time)},

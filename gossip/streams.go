@@ -26,13 +26,13 @@ type gossipHost struct {
 // of each inbound stream.
 func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
 	serve := func(ctx context.Context, from peer.ID, s network.Stream) error {
-		remove := h.r.inbound.add(from)
-		defer remove()
-
 		// A peer that opens a new stream may have forgotten this node's subscriptions.
 		var resending sync.WaitGroup
 		defer resending.Wait()
 		resending.Go(func() { h.r.resendSubscriptions(ctx, from) })
+
+		remove := h.r.inbound.replace(from, s)
+		defer remove()
 
 		handle(&limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)})
 		return nil
@@ -70,24 +70,39 @@ func (s *limitedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// inboundStreams records the subscriptions that were refused on each peer's current stream, because a peer does not
-// resend them when it gains the permission.
+// inboundStreams holds each peer's current stream.
 type inboundStreams struct {
 	mu   sync.Mutex
-	open map[peer.ID]*refusedTopics
+	open map[peer.ID]*inboundStream
 }
 
-type refusedTopics struct{ topics []Topic }
+type inboundStream struct {
+	network.Stream
+	done chan struct{} // closed when GossipSub's handler has returned
 
-// add registers a peer's new stream, which replaces the previous one, with an empty list of refused subscriptions. Call
-// remove when the stream ends.
-func (s *inboundStreams) add(p peer.ID) (remove func()) {
+	// topics are the subscriptions that were refused. A peer does not resend them when it gains the permission.
+	topics []Topic
+}
+
+// replace registers a peer's new stream. It resets the previous one, and waits until that is removed. Call remove when
+// GossipSub's handler has returned.
+//
+// GossipSub forgets a peer's subscriptions when a handler returns. It does not always wait for that before it reads the
+// next stream (go-libp2p-pubsub v0.20.0, handleNewStream), and would then forget the new subscriptions for good.
+func (s *inboundStreams) replace(p peer.ID, with network.Stream) (remove func()) {
+	stream := &inboundStream{Stream: with, done: make(chan struct{})}
 	s.mu.Lock()
-	defer s.mu.Unlock()
-
-	stream := &refusedTopics{}
+	previous := s.open[p]
 	s.open[p] = stream
+	s.mu.Unlock()
+
+	if previous != nil {
+		_ = previous.Reset() // it has usually ended already
+		<-previous.done
+	}
+
 	return func() {
+		defer close(stream.done)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 

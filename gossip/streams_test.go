@@ -1,10 +1,14 @@
 package gossip
 
 import (
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/bizra/bizra/p2p"
@@ -60,6 +64,40 @@ func TestStreams_LimitByteRate(t *testing.T) {
 		const window = 16 << 20 // size of the stream's window
 		if took, want := time.Since(start), time.Duration((total-window-peerBytesBurst)/peerBytesPerSecond)*time.Second; took < want-time.Second {
 			t.Errorf("%d MiB were accepted in %v, want about %v", total>>20, took, want)
+		}
+	})
+}
+
+// resetRecorder is a stream that records whether it was reset.
+type resetRecorder struct {
+	network.Stream
+	wasReset atomic.Bool
+}
+
+func (s *resetRecorder) Reset() error {
+	s.wasReset.Store(true)
+	return nil
+}
+
+// If GossipSub read a new stream before the old one's handler returned, it would forget the new subscriptions.
+func TestInboundStreams_ReplaceWaitsForPreviousHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		streams := inboundStreams{open: make(map[peer.ID]*inboundStream)}
+		var first, second resetRecorder
+		removeFirst := streams.replace("peer", &first)
+
+		replaced := make(chan func(), 1)
+		go func() { replaced <- streams.replace("peer", &second) }()
+		synctest.Wait()
+		if len(replaced) > 0 || !first.wasReset.Load() {
+			t.Errorf("the second stream is served: %v; the first was reset: %v", len(replaced) > 0, first.wasReset.Load())
+		}
+
+		removeFirst()
+		removeSecond := <-replaced
+		removeSecond()
+		if second.wasReset.Load() || len(streams.open) > 0 {
+			t.Errorf("the second stream was reset: %v; %d streams remain", second.wasReset.Load(), len(streams.open))
 		}
 	})
 }
