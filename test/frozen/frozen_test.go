@@ -29,7 +29,7 @@ import (
 
 const (
 	corpusDir    = "../testdata/v0.1.0"
-	corpusDigest = "5199827dd1bbf02faf40201ad9d5f342dfdcba1e6c82efe5519ebd3cab6cbfbc"
+	corpusDigest = "24b01937e1141a762037a1b52fb543ae4d7c8785c9e0a6c16c8173c4b5f9446c"
 )
 
 type ledger struct {
