@@ -37,6 +37,8 @@ const (
 	iwantIDsPerSecond    = 64
 	graftsPerSecond      = 16 // includes prunes and subscription changes
 	controlBurstSeconds  = 4
+	resubscribeBurst     = 4
+	resubscribeInterval  = time.Minute // between resets that make one peer repeat its subscriptions, after a burst
 	ihaveLengthMax       = 1024
 	ihaveMessagesMax     = 10
 	knownPerSecondMax    = 2 * retransmitsPerSecond // messages from one peer whose payload was validated before

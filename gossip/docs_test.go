@@ -44,7 +44,7 @@ func gossipLimitsTable() string {
 		},
 		{
 			"bytes from one peer",
-			fmt.Sprintf("%d MiB a second, burst %d MiB; then the peer is slowed down",
+			fmt.Sprintf("%d MiB a second, burst %d MiB, over all its streams; then the peer is slowed down",
 				peerBytesPerSecond>>20, peerBytesBurst>>20),
 		},
 		{
@@ -61,6 +61,10 @@ func gossipLimitsTable() string {
 			"grafts, prunes and subscription changes per peer",
 			fmt.Sprintf("%d a second, burst %d; %d subscriptions in one RPC",
 				graftsPerSecond, 4*subscriptionsMax, subscriptionsMax),
+		},
+		{
+			"stream resets that make one peer repeat its subscriptions",
+			fmt.Sprintf("one in %v, burst %d", resubscribeInterval, resubscribeBurst),
 		},
 		{
 			"heartbeats from a read replica, which relays none",

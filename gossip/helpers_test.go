@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -206,6 +207,33 @@ func (w *testFederation) all() (list []*node) {
 		list = append(list, nodes...)
 	}
 	return list
+}
+
+// disconnect closes this node's connections to another.
+func (n *node) disconnect(other *node) {
+	n.w.t.Helper()
+	if err := n.Host.Network().ClosePeer(other.Host.ID()); err != nil {
+		n.w.t.Fatal(err)
+	}
+	testnet.Advance(2 * testnet.Far)
+}
+
+// fillPeerTable replaces the router's peer records with peersMax others. It returns a function that removes one.
+func (n *node) fillPeerTable() (freeOne func()) {
+	peers := &n.router.peers
+	peers.mu.Lock()
+	defer peers.mu.Unlock()
+
+	clear(peers.records)
+	for i := range peersMax {
+		n.router.touchRecord(peer.ID(strconv.Itoa(i)), time.Now())
+	}
+
+	return func() {
+		peers.mu.Lock()
+		defer peers.mu.Unlock()
+		delete(peers.records, "0")
+	}
 }
 
 // attacker is a node without a router, which sends arbitrary RPCs.

@@ -27,6 +27,32 @@ var (
 // This cannot wait until validation. By then GossipSub has marked a message as seen, and would drop an honest peer's
 // copy as a duplicate. A muted peer could thus suppress messages by sending them first.
 func (r *Router) inspectRPC(from peer.ID, rpc *pubsub.RPC) error {
+	subscriptions := rpc.Subscriptions
+	err := r.applyPeerLimits(from, rpc)
+	if err != nil || len(rpc.Subscriptions) < len(subscriptions) {
+		r.recordDroppedSubscriptions(from, subscriptions)
+	}
+	return err
+}
+
+// recordDroppedSubscriptions records subscription changes as refused, so that [Router.updateTopics] makes the peer
+// repeat them.
+func (r *Router) recordDroppedSubscriptions(from peer.ID, subscriptions []*pb.RPC_SubOpts) {
+	if len(subscriptions) > subscriptionsMax {
+		return // subscriptionFilter would reject every repetition
+	}
+
+	var topics []Topic
+	for _, subscription := range subscriptions {
+		if topic, ok := parseTopic(r.cfg.Federation, subscription.GetTopicid()); ok {
+			topics = append(topics, topic)
+		}
+	}
+	r.inbound.recordRefused(from, topics)
+}
+
+// applyPeerLimits removes the parts of an RPC that [Router.inspectRPC] drops, or returns an error to drop all of it.
+func (r *Router) applyPeerLimits(from peer.ID, rpc *pubsub.RPC) error {
 	now := time.Now()
 	sender := r.affiliationOf(from)
 	joinsMesh := len(rpc.Subscriptions) > 0 && r.isVoterLink(sender)
@@ -146,14 +172,16 @@ func countIDs[M interface{ GetMessageIDs() []string }](list []M) (n int) {
 // takeTokens takes n tokens from one of the peer's token buckets, and reports whether there were enough. The caller
 // must hold r.peers.mu.
 func (r *Router) takeTokens(p *peerRecord, bucket int, now time.Time, n int) bool {
-	if r.cfg.disabled.rates {
-		return true
-	}
+	return r.cfg.disabled.rates || r.tokenBucket(p, bucket).AllowN(now, n)
+}
+
+// tokenBucket returns one of the peer's token buckets, which it creates if necessary. The caller must hold r.peers.mu.
+func (r *Router) tokenBucket(p *peerRecord, bucket int) *rate.Limiter {
 	if p.buckets[bucket] == nil {
 		perSecond, burst := r.cfg.rateLimit(bucket)
 		p.buckets[bucket] = rate.NewLimiter(rate.Limit(perSecond), burst)
 	}
-	return p.buckets[bucket].AllowN(now, n)
+	return p.buckets[bucket]
 }
 
 // rateLimit returns the rate and the burst of one of a peer's token buckets. bucket is a [Kind], or a constant
@@ -168,6 +196,10 @@ func (c *Config) rateLimit(bucket int) (perSecond float64, burst int) {
 		return graftsPerSecond, 4 * subscriptionsMax
 	case ownHeartbeatBucket:
 		return ratePerSecondMin, burstSeconds * ratePerSecondMin
+	case byteBucket:
+		return peerBytesPerSecond, peerBytesBurst
+	case resubscribeBucket:
+		return 1 / resubscribeInterval.Seconds(), resubscribeBurst
 	default:
 		perSecond = max(ratePerSecondMin, rateMargin*c.expectedRate(Kind(bucket))) //nolint:gosec // the first buckets are the kinds
 		return perSecond, int(burstSeconds * perSecond)

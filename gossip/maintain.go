@@ -72,7 +72,7 @@ func (r *Router) logBreakerChange(id peer.ID, p *peerRecord, now time.Time) {
 }
 
 // updateTopics applies changes of permissions. It subscribes this node to exactly those topics with a handler that it
-// may receive, and resets the streams of peers whose subscriptions no longer match their permissions.
+// may receive, and resets the streams of peers whose subscriptions were dropped or are no longer permitted.
 func (r *Router) updateTopics() {
 	self := r.affiliationOf(r.host.ID())
 	for k := range numKinds {
@@ -89,9 +89,27 @@ func (r *Router) updateTopics() {
 	for _, p := range r.inbound.peersNowAllowed(func(p peer.ID, t Topic) bool {
 		return r.affiliationOf(p).maySubscribe(t)
 	}) {
-		r.resetStreams(p)
+		if r.reserveResubscription(p, time.Now()) {
+			r.resetStreams(p)
+		}
 	}
 	r.resetUnauthorizedSubscribers()
+}
+
+// reserveResubscription reports whether to reset a peer's streams now, so that it repeats its subscriptions. That must
+// wait until they would be accepted, or each reset would cause the next. It also reserves the peer's record, so that
+// one free place in a full table causes one reset.
+func (r *Router) reserveResubscription(id peer.ID, now time.Time) bool {
+	r.peers.mu.Lock()
+	defer r.peers.mu.Unlock()
+
+	p := r.touchRecord(id, now)
+	if p == nil || p.isMuted(now) || r.tokenBucket(p, graftBucket).TokensAt(now) < subscriptionsMax {
+		return false
+	}
+
+	// A peer could exceed its rate again on each new stream.
+	return r.takeTokens(p, resubscribeBucket, now, 1)
 }
 
 // resetUnauthorizedSubscribers resets the streams of peers that are subscribed to checkpoints, or to a per-region

@@ -80,6 +80,8 @@ const (
 	iwantBucket
 	graftBucket
 	ownHeartbeatBucket // replaces the bucket of Members for a peer that does not vote
+	byteBucket
+	resubscribeBucket
 	numBuckets
 )
 
@@ -249,6 +251,17 @@ func (r *Router) touchRecord(id peer.ID, now time.Time) *peerRecord {
 	p := &peerRecord{lastSeen: now}
 	r.peers.records[id] = p
 	return p
+}
+
+// byteLimiter returns the limiter for the bytes that a peer sends, on whichever stream or connection. Peers without a
+// record share one, because their RPCs are dropped anyway.
+func (r *Router) byteLimiter(id peer.ID, now time.Time) *rate.Limiter {
+	r.peers.mu.Lock()
+	defer r.peers.mu.Unlock()
+	if p := r.touchRecord(id, now); p != nil {
+		return r.tokenBucket(p, byteBucket)
+	}
+	return r.peers.untrackedBytes
 }
 
 // withRecord calls f with the peer's record, if there is one. It holds r.peers.mu during the call.

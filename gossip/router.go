@@ -74,8 +74,9 @@ type Router struct {
 	peers struct {
 		mu             sync.Mutex
 		records        map[peer.ID]*peerRecord
-		distinctLast   uint64 // value of distinctMessages at the last sample
-		distinctBefore uint64 // and at the one before
+		untrackedBytes *rate.Limiter // shared by the peers for which records has no room
+		distinctLast   uint64        // value of distinctMessages at the last sample
+		distinctBefore uint64        // and at the one before
 	}
 }
 
@@ -101,6 +102,7 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 
 	r.topics.joined = make(map[Topic]*joinedTopic)
 	r.peers.records = make(map[peer.ID]*peerRecord)
+	r.peers.untrackedBytes = rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)
 	r.certificates.topic = Topic{Kind: Certificates}.fullName(cfg.Federation)
 	if err := r.startGossipSub(); err != nil {
 		cancel()

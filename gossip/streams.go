@@ -10,7 +10,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
-	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/p2p"
 )
@@ -23,7 +22,7 @@ type gossipHost struct {
 }
 
 // SetStreamHandler serves GossipSub's protocol through [p2p.ServeStream], which checks access, and limits the byte rate
-// of each inbound stream.
+// of each peer.
 func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
 	serve := func(ctx context.Context, from peer.ID, s network.Stream) error {
 		// A peer that opens a new stream may have forgotten this node's subscriptions.
@@ -34,7 +33,7 @@ func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHan
 		remove := h.r.inbound.replace(from, s)
 		defer remove()
 
-		handle(&limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)})
+		handle(&limitedStream{Stream: s, ctx: ctx, r: h.r, from: from})
 		return nil
 	}
 
@@ -55,15 +54,23 @@ func (h gossipHost) NewStream(ctx context.Context, p peer.ID, protos ...protocol
 // limitedStream limits the rate at which a stream is read. The transport's flow control then slows down the sender.
 type limitedStream struct {
 	network.Stream
-	ctx   context.Context
-	limit *rate.Limiter
+	ctx  context.Context
+	r    *Router
+	from peer.ID
 }
 
-// Read reads at most one burst, and then waits until the rate limit allows the bytes that it has read.
+// Read reads at most one burst, and then waits until the peer's rate limit allows the bytes that it has read.
 func (s *limitedStream) Read(b []byte) (int, error) {
-	n, err := s.Stream.Read(b[:min(len(b), s.limit.Burst())])
-	if n > 0 && !s.limit.AllowN(time.Now(), n) { // AllowN is cheaper than WaitN and usually enough
-		if waitErr := s.limit.WaitN(s.ctx, n); waitErr != nil && err == nil {
+	n, err := s.Stream.Read(b[:min(len(b), peerBytesBurst)])
+	if n == 0 {
+		return 0, err
+	}
+
+	// Look up the limiter each time, because the peer's record can be created or expire while the stream is open.
+	now := time.Now()
+	limit := s.r.byteLimiter(s.from, now)
+	if !limit.AllowN(now, n) { // AllowN is cheaper than WaitN and usually enough
+		if waitErr := limit.WaitN(s.ctx, n); waitErr != nil && err == nil {
 			err = waitErr
 		}
 	}
@@ -80,15 +87,15 @@ type inboundStream struct {
 	network.Stream
 	done chan struct{} // closed when GossipSub's handler has returned
 
-	// topics are the subscriptions that were refused. A peer does not resend them when it gains the permission.
-	topics []Topic
+	// refused holds the topics of subscription changes that were dropped. A peer resends them only on a new stream.
+	refused []Topic
 }
 
 // replace registers a peer's new stream. It resets the previous one, and waits until that is removed. Call remove when
 // GossipSub's handler has returned.
 //
 // GossipSub forgets a peer's subscriptions when a handler returns. It does not always wait for that before it reads the
-// next stream (go-libp2p-pubsub v0.20.0, handleNewStream), and would then forget the new subscriptions for good.
+// next stream (go-libp2p-pubsub v0.20.0, handleNewStream), and would then forget the new subscriptions permanently.
 func (s *inboundStreams) replace(p peer.ID, with network.Stream) (remove func()) {
 	stream := &inboundStream{Stream: with, done: make(chan struct{})}
 	s.mu.Lock()
@@ -114,14 +121,14 @@ func (s *inboundStreams) replace(p peer.ID, with network.Stream) (remove func())
 }
 
 // recordRefused adds topics to those that were refused on the peer's current stream, up to subscriptionsMax. The peer
-// will not resend these subscriptions, so the stream must be reset if it gains the permission.
+// will not resend these subscriptions, so the stream must be reset once they would be accepted.
 func (s *inboundStreams) recordRefused(p peer.ID, topics []Topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stream := s.open[p]
 	for _, t := range topics {
-		if stream != nil && len(stream.topics) < subscriptionsMax && !slices.Contains(stream.topics, t) {
-			stream.topics = append(stream.topics, t)
+		if stream != nil && len(stream.refused) < subscriptionsMax && !slices.Contains(stream.refused, t) {
+			stream.refused = append(stream.refused, t)
 		}
 	}
 }
@@ -132,15 +139,15 @@ func (s *inboundStreams) peersNowAllowed(maySubscribe func(peer.ID, Topic) bool)
 	defer s.mu.Unlock()
 	var list []peer.ID
 	for p, stream := range s.open {
-		if slices.ContainsFunc(stream.topics, func(t Topic) bool { return maySubscribe(p, t) }) {
+		if slices.ContainsFunc(stream.refused, func(t Topic) bool { return maySubscribe(p, t) }) {
 			list = append(list, p)
 		}
 	}
 	return list
 }
 
-// resetStreams resets the gossip streams to and from a peer whose permissions have changed. GossipSub then removes the
-// peer from its meshes and opens new streams, on which both sides subscribe again.
+// resetStreams resets the gossip streams to and from a peer. GossipSub then removes the peer from its meshes and opens
+// new streams, on which both sides subscribe again.
 func (r *Router) resetStreams(p peer.ID) {
 	for _, c := range r.host.Network().ConnsToPeer(p) {
 		for _, s := range c.GetStreams() {

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"io"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -66,6 +67,75 @@ func TestStreams_LimitByteRate(t *testing.T) {
 			t.Errorf("%d MiB were accepted in %v, want about %v", total>>20, took, want)
 		}
 	})
+}
+
+// Neither a new stream nor a new connection gives a peer a new burst, even if the table has no room for its record.
+func TestStreams_ByteLimitSurvivesReopening(t *testing.T) {
+	for _, c := range []struct {
+		name                    string
+		reconnects, isTableFull bool
+	}{
+		{name: "new stream"},
+		{name: "new connection", reconnects: true},
+		{name: "full table", isTableFull: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runFederation(t, 1, 1, 1, func(t *testing.T, w *testFederation) {
+				victim, bad := w.nodes["a"][0], w.nodes["a"][1]
+				victim.start()
+				if c.isTableFull {
+					victim.fillPeerTable()
+				}
+
+				const rounds = 3
+				start := time.Now()
+				for range rounds {
+					bad.startAttack(victim).sendBurstAndClose()
+					if c.reconnects {
+						bad.disconnect(victim)
+					}
+				}
+
+				want := (rounds - 1) * peerBytesBurst / peerBytesPerSecond * time.Second
+				if took := time.Since(start); took < want-time.Second || took > want+time.Second {
+					t.Errorf("%d bursts were read in %v, want about %v", rounds, took, want)
+				}
+			})
+		})
+	}
+}
+
+// One peer's flood does not slow down another.
+func TestStreams_ByteLimitIsSeparateForEachPeer(t *testing.T) {
+	runFederation(t, 1, 3, 0, func(t *testing.T, w *testFederation) {
+		victim := w.nodes["a"][0]
+		victim.start()
+
+		start := time.Now()
+		for _, n := range w.nodes["a"][1:] {
+			n.startAttack(victim).sendBurstAndClose()
+		}
+		if took := time.Since(start); took > time.Second {
+			t.Errorf("one burst from each of two peers was read in %v, want no delay", took)
+		}
+	})
+}
+
+// sendBurstAndClose sends almost peerBytesBurst, and waits until the victim has read it all.
+func (r *attacker) sendBurstAndClose() {
+	r.t.Helper()
+	const messageBytes = 200 << 10
+	rpc := &pb.RPC{Publish: []*pb.Message{{Data: make([]byte, messageBytes)}}}
+	for range peerBytesBurst / messageBytes {
+		r.send(rpc)
+	}
+
+	if err := r.stream.CloseWrite(); err != nil {
+		r.t.Fatal(err)
+	}
+	if _, err := io.ReadAll(r.stream); err != nil {
+		r.t.Fatalf("the victim did not read the stream to its end: %v", err)
+	}
 }
 
 // resetRecorder is a stream that records whether it was reset.

@@ -2,13 +2,16 @@ package gossip
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/testnet"
@@ -133,4 +136,183 @@ func TestSubscriptions_FollowPeersViewOfRole(t *testing.T) {
 			}
 		}
 	})
+}
+
+// updateTopicsInterval is the time between two calls of updateTopics.
+const updateTopicsInterval = updateTopicsEvery * sampleInterval
+
+// mute makes this node mute a peer for a while.
+func (n *node) mute(other *node, d time.Duration) {
+	n.router.withRecord(other.Host.ID(), func(p *peerRecord) {
+		b := &p.addOffense(offenseSpam, 0).breaker
+		b.state = breakerOpen
+		b.until = time.Now().Add(d)
+	})
+}
+
+// streamFrom returns the gossip stream that this node reads from a peer, or nil.
+func (n *node) streamFrom(other *node) *inboundStream {
+	inbound := &n.router.inbound
+	inbound.mu.Lock()
+	defer inbound.mu.Unlock()
+	return inbound.open[other.Host.ID()]
+}
+
+// A peer reconnects while its subscriptions are dropped. Its stream is left alone for as long as they would be dropped
+// again, and afterward it receives messages.
+func TestSubscriptions_AreRepeatedAfterDrop(t *testing.T) {
+	for name, startDropping := range map[string]func(voter, replica *node) (stop func()){
+		"muted": func(voter, replica *node) func() {
+			voter.mute(replica, time.Hour)
+			return func() { voter.mute(replica, 0) }
+		},
+		"table full": func(voter, _ *node) func() { return voter.fillPeerTable() },
+		"above the rate": func(voter, replica *node) func() {
+			var bucket *rate.Limiter
+			voter.router.withRecord(replica.Host.ID(), func(p *peerRecord) { bucket = p.buckets[graftBucket] })
+			bucket.SetLimit(0)
+			for bucket.Allow() {
+			}
+			return func() { bucket.SetLimit(graftsPerSecond) }
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runFederation(t, 1, 1, 1, func(t *testing.T, w *testFederation) {
+				voter, replica := w.nodes["a"][0], w.nodes["a"][1]
+				w.startAll()
+				stopDropping := startDropping(voter, replica)
+				replica.disconnect(voter)
+				w.connectTo(voter, replica)
+				testnet.Advance(time.Second)
+
+				stream := voter.streamFrom(replica)
+				testnet.Advance(3 * updateTopicsInterval)
+				if voter.router.HasSubscribers(certificates) {
+					t.Fatal("the subscription was not dropped: the test shows nothing")
+				}
+				if voter.streamFrom(replica) != stream {
+					t.Error("the stream was reset while subscriptions were still dropped")
+				}
+
+				stopDropping()
+				testnet.Advance(2 * updateTopicsInterval)
+				if !voter.router.HasSubscribers(certificates) {
+					t.Fatal("the dropped subscription was not repeated")
+				}
+
+				stream = voter.streamFrom(replica)
+				testnet.Advance(3 * updateTopicsInterval)
+				if voter.streamFrom(replica) != stream {
+					t.Error("the stream was reset again after the subscription was accepted")
+				}
+
+				const payload = "ok:a:after the drop"
+				if err := voter.router.Publish(certificates, []byte(payload)); err != nil {
+					t.Fatal(err)
+				}
+				testnet.Advance(time.Second)
+				if got := replica.receivedCount(payload); got != 1 {
+					t.Errorf("the peer received a message %d times, want 1", got)
+				}
+			})
+		})
+	}
+}
+
+// A node learns that a peer has unsubscribed during its mute.
+func TestSubscriptions_DroppedUnsubscriptionIsRepeated(t *testing.T) {
+	runFederation(t, 1, 1, 1, func(t *testing.T, w *testFederation) {
+		voter, replica := w.nodes["a"][0], w.nodes["a"][1]
+		w.startAll()
+		voter.mute(replica, muteMin)
+		replica.router.maintenance.Stop() // it would subscribe again
+		replica.router.setSubscribed(certificates, false)
+
+		testnet.Advance(time.Second)
+		if !voter.router.HasSubscribers(certificates) {
+			t.Fatal("the change was not dropped: the test shows nothing")
+		}
+
+		testnet.Advance(muteMin + updateTopicsInterval)
+		if voter.router.HasSubscribers(certificates) {
+			t.Error("the peer is still subscribed")
+		}
+		if !voter.router.HasSubscribers(Topic{Kind: Evidence}) {
+			t.Error("the peer has lost another subscription")
+		}
+	})
+}
+
+func TestSubscriptions_OneFreeRecordCausesOneReset(t *testing.T) {
+	runFederation(t, 1, 1, 3, func(t *testing.T, w *testFederation) {
+		voter, replicas := w.nodes["a"][0], w.nodes["a"][1:]
+		voter.start()
+		freeOne := voter.fillPeerTable()
+		var streams []network.Stream
+		for _, n := range replicas {
+			r := n.startAttack(voter)
+			r.subscribe(certificates)
+			streams = append(streams, r.stream)
+		}
+
+		testnet.Advance(time.Second)
+		freeOne()
+		testnet.Advance(3 * updateTopicsInterval)
+
+		resets := 0
+		for _, s := range streams {
+			if isReset(s) {
+				resets++
+			}
+		}
+		if resets != 1 {
+			t.Errorf("%d of %d waiting peers were reset, want 1", resets, len(replicas))
+		}
+	})
+}
+
+// A peer whose subscriptions are dropped on every new stream cannot make a node reset it at every opportunity.
+func TestSubscriptions_ResetsAreLimited(t *testing.T) {
+	const duration = 5*resubscribeInterval + updateTopicsInterval
+	for _, c := range []struct {
+		name          string
+		subscriptions int // in one RPC, which also has more grafts than a burst allows
+		wantResets    int
+	}{
+		{"as many as one RPC may have", subscriptionsMax, resubscribeBurst + int(duration/resubscribeInterval)},
+		{"too many to be accepted", subscriptionsMax + 1, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			runFederation(t, 1, 1, 1, func(t *testing.T, w *testFederation) {
+				victim, bad := w.nodes["a"][0], w.nodes["a"][1]
+				victim.start()
+				r := bad.startAttack(victim)
+				subscription := &pb.RPC_SubOpts{Subscribe: new(true), Topicid: new(r.topicName(certificates))}
+				rpc := &pb.RPC{
+					Subscriptions: slices.Repeat([]*pb.RPC_SubOpts{subscription}, c.subscriptions),
+					Control:       &pb.ControlMessage{Graft: slices.Repeat([]*pb.ControlGraft{{}}, 4*subscriptionsMax)},
+				}
+				r.send(rpc)
+
+				resets := 0
+				for end := time.Now().Add(duration + sampleInterval); time.Now().Before(end); {
+					if isReset(r.stream) {
+						resets++
+						r = bad.startAttack(victim)
+						r.send(rpc)
+					}
+				}
+				if resets != c.wantResets {
+					t.Errorf("the stream was reset %d times in %v, want %d", resets, duration, c.wantResets)
+				}
+			})
+		})
+	}
+}
+
+// isReset waits for up to a second, and reports whether the other side has ended a stream on which it never writes.
+func isReset(s network.Stream) bool {
+	_ = s.SetReadDeadline(time.Now().Add(time.Second))
+	_, err := s.Read(make([]byte, 1))
+	return !os.IsTimeout(err)
 }
