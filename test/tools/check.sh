@@ -118,7 +118,7 @@ vuln) ## Scan the release binaries for known vulnerabilities; the images contain
 	scan() { "$GO" tool -modfile=test/tools/go.mod govulncheck -mode binary ${GOVULNDB:+-db "$GOVULNDB"} "$1"; }
 	each scan bin/vuln/*
 	;;
-model) ## Model-check the lock protocol (requires spin and a C compiler); FLAGS=two-byzantine runs one case
+model) ## Model-check attestation and gossip (requires spin and a C compiler); FLAGS=two-byzantine runs one case
 	test/tools/model.sh "$@"
 	;;
 inference) ## Audit a real model's responses: honest providers pass; 4-bit weights, a substituted model and edits are detected (requires llama.cpp or micromamba, and Python)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the models of locks and states (docs/spec/model) with Spin, and prints the result of each case.
+# Checks the models of locks, states and gossip (docs/spec/model) with Spin, and prints the result of each case.
 # Fails if a result is not the expected one, or if a search is incomplete.
 # usage: test/tools/model.sh [CASE...]     the default is all cases; a named case also prints its counterexample
 #
@@ -22,6 +22,7 @@ trap 'rm -rf "$work"' EXIT
 wanted=("$@")
 ran=()
 failed=()
+breadth_first=
 
 # search DIRECTORY DEFINE...: builds and runs the verifier of $model.
 # Writes log.txt, and trace.txt if it finds a counterexample.
@@ -35,11 +36,11 @@ search() (
 
 	# Every step reads shared state, so partial order reduction would only cost time.
 	spin -a "$@" "$model" &&
-		gcc -O1 -w -DSAFETY -DNOREDUCE -DMEMLIM="$memory_mb" -o pan pan.c &&
+		gcc -O1 -w -DSAFETY -DNOREDUCE ${breadth_first:+-DBFS} -DMEMLIM="$memory_mb" -o pan pan.c &&
 		./pan -n -w22
 
 	if [ -f "$model.trail" ]; then
-		spin -t -T "$@" "$model" | grep -E '^(v[0-9]|result):' | sed '/^result/q' >trace.txt
+		spin -t -T "$@" "$model" | grep -E '^(v[0-9]|node|peer|event|result):' | sed '/^result/q' >trace.txt
 	fi
 )
 
@@ -52,6 +53,10 @@ search() (
 #             lost-lock          a timely handover misses an earlier certificate
 #             false-state        an honest region verifies a false state under keys that have not expired
 #             false-certificate  such keys certify a false state
+#             lost-subscription  a node does not know a subscription that it would accept
+#             stale-subscription a node keeps a subscription that has ended
+#             reset-loop         streams keep being reset although nothing changes
+#             extra-burst        a node reads more from a peer than its byte limit allows
 #             reached            the search found the state that REACH names
 check() {
 	local name=$1 expected=$2
@@ -180,6 +185,30 @@ heading "Imported states: progress and its limits"
 check imported-certifies reached SILENT_FROM=2 REACH=REACH_CERTIFIED
 check previous-is-needed holds SILENT_FROM=2 REACH=REACH_CERTIFIED NO_PREVIOUS
 check away-and-silent reached SILENT_FROM=3 REACH=REACH_UNPROVEN NO_LOSS
+
+model=gossip.pml
+breadth_first=yes # depth first, its counterexamples would have thousands of steps
+
+heading "Gossip: the design"
+check gossip-admission holds ADMISSION
+check gossip-limits holds LIMITS
+check gossip-unsubscribes holds UNSUBSCRIBES
+check gossip-flood holds FLOOD
+check gossip-combined holds ADMISSION LIMITS UNSUBSCRIBES CHANGES=3
+check gossip-resubscribes reached LIMITS REACH
+
+heading "Gossip: each must fail"
+check forget-muted lost-subscription LIMITS FORGET_MUTED
+check forget-table-full lost-subscription LIMITS FORGET_TABLE_FULL
+check forget-above-rate lost-subscription LIMITS FORGET_ABOVE_RATE
+check forget-forbidden lost-subscription ADMISSION FORGET_FORBIDDEN
+check forget-unsubscribe stale-subscription LIMITS UNSUBSCRIBES FORGET_UNSUBSCRIBE
+check no-resend lost-subscription NO_RESEND
+check no-replace-wait lost-subscription NO_REPLACE_WAIT
+check reset-while-muted reset-loop LIMITS RESET_WHILE_MUTED
+check reset-while-full reset-loop LIMITS RESET_WHILE_FULL
+check limit-per-stream extra-burst FLOOD LIMIT_PER_STREAM
+check untracked-per-stream extra-burst FLOOD UNTRACKED_PER_STREAM
 
 for name in "$@"; do
 	if [[ " ${ran[*]:-} " != *" $name "* ]]; then
