@@ -112,14 +112,15 @@ func (r *Router) reserveResubscription(id peer.ID, now time.Time) bool {
 	return r.takeTokens(p, resubscribeBucket, now, 1)
 }
 
-// resetUnauthorizedSubscribers resets the streams of peers that are subscribed to checkpoints, or to a per-region
-// topic, although they have lost that permission. On the new streams, their subscriptions are filtered again.
+// resetUnauthorizedSubscribers resets the streams of peers that are subscribed to checkpoints, digests or a
+// per-region topic, although they have lost that permission. On the new streams, their subscriptions are filtered
+// again.
 func (r *Router) resetUnauthorizedSubscribers() {
 	r.topics.mu.Lock()
 	joined := maps.Clone(r.topics.joined)
 	r.topics.mu.Unlock()
 	for t, j := range joined {
-		if t.Kind != Checkpoints && !t.Kind.rule().perRegion {
+		if t.Kind != Checkpoints && t.Kind != Digests && !t.Kind.rule().perRegion {
 			continue
 		}
 		for _, p := range j.topic.ListPeers() {

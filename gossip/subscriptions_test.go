@@ -138,6 +138,66 @@ func TestSubscriptions_FollowPeersViewOfRole(t *testing.T) {
 	})
 }
 
+// A peer that subscribes before a node admits it receives messages afterward, although GossipSub has given up on it.
+func TestSubscriptions_AreRepeatedAfterAdmission(t *testing.T) {
+	runFederation(t, 1, 1, 1, func(t *testing.T, w *testFederation) {
+		voter, replica := w.nodes["a"][0], w.nodes["a"][1]
+		voters := []peer.ID{voter.Host.ID()}
+		var raft atomic.Pointer[p2p.RaftPeers]
+		raft.Store(new(p2p.NewRaftPeers(voters, nil)))
+		itsView := replica.Access
+		w.SetRaft("a", func() p2p.RaftPeers { return *raft.Load() })
+		replica.Access = itsView
+		w.startAll()
+
+		testnet.Advance(time.Minute)
+		if voter.router.HasSubscribers(certificates) {
+			t.Fatal("the subscription was not dropped: the test shows nothing")
+		}
+
+		raft.Store(new(p2p.NewRaftPeers(voters, []peer.ID{replica.Host.ID()})))
+		testnet.Advance(2 * updateTopicsInterval)
+		const payload = "ok:a:after the admission"
+		if err := voter.router.Publish(certificates, []byte(payload)); err != nil {
+			t.Fatal(err)
+		}
+		testnet.Advance(time.Second)
+		if got := replica.receivedCount(payload); got != 1 {
+			t.Errorf("the peer received a message %d times, want 1", got)
+		}
+	})
+}
+
+// A former voter loses a subscription that is only for voters, even if it has no other and never unsubscribes.
+func TestSubscriptions_EndWithPermission(t *testing.T) {
+	for _, topic := range []Topic{
+		{Kind: Checkpoints}, {Kind: Digests}, {Kind: Votes, Region: "a"}, {Kind: Members, Region: "a"},
+	} {
+		t.Run(topic.Kind.String(), func(t *testing.T) {
+			runFederation(t, 1, 1, 1, func(t *testing.T, w *testFederation) {
+				voter, former := w.nodes["a"][0], w.nodes["a"][1]
+				ids := testnet.IDs(w.Nodes["a"])
+				var raft atomic.Pointer[p2p.RaftPeers]
+				raft.Store(new(p2p.NewRaftPeers(ids, nil)))
+				w.SetRaft("a", func() p2p.RaftPeers { return *raft.Load() })
+				voter.start()
+
+				former.startAttack(voter).subscribe(topic)
+				testnet.Advance(time.Second)
+				if !voter.router.HasSubscribers(topic) {
+					t.Fatal("the subscription was not accepted: the test shows nothing")
+				}
+
+				raft.Store(new(p2p.NewRaftPeers(ids[:1], ids[1:])))
+				testnet.Advance(2 * updateTopicsInterval)
+				if voter.router.HasSubscribers(topic) {
+					t.Error("the peer is still subscribed as a read replica")
+				}
+			})
+		})
+	}
+}
+
 // updateTopicsInterval is the time between two calls of updateTopics.
 const updateTopicsInterval = updateTopicsEvery * sampleInterval
 
