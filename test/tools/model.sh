@@ -203,6 +203,7 @@ check forget-table-full lost-subscription LIMITS FORGET_TABLE_FULL
 check forget-above-rate lost-subscription LIMITS FORGET_ABOVE_RATE
 check forget-forbidden lost-subscription ADMISSION FORGET_FORBIDDEN
 check forget-unsubscribe stale-subscription LIMITS UNSUBSCRIBES FORGET_UNSUBSCRIBE
+check no-retry lost-subscription ADMISSION NO_RETRY
 check no-resend lost-subscription NO_RESEND
 check no-replace-wait lost-subscription NO_REPLACE_WAIT
 check reset-while-muted reset-loop LIMITS RESET_WHILE_MUTED

@@ -72,6 +72,13 @@ byte opened; /* streams since then, if both sides admit each other */
 /* GossipSub gives up after a few attempts. Only retryGossipStreams is sure to try again, for an admitted peer. */
 #define TRIES(admits) (!calm || (admits))
 
+#ifdef NO_RETRY
+bool gaveUp; /* the peer's GossipSub, after the node refused a stream */
+#define PEER_TRIES (TRIES(peerAdmits) && !gaveUp)
+#else
+#define PEER_TRIES TRIES(peerAdmits)
+#endif
+
 /* Every endless run opens streams or resets them, so these bounds show that a calm system comes to rest. */
 #define RESETS_MAX 2
 #define OPENED_MAX 9
@@ -138,7 +145,7 @@ active [2] proctype Inbound() {
 end:
 	do
 	/* handleNewPeer: the first RPC has the subscriptions. */
-	:: d_step { handler[me] == FREE && live == NONE && TRIES(peerAdmits) ->
+	:: d_step { handler[me] == FREE && live == NONE && PEER_TRIES ->
 		printf("peer: opens stream %d\n", me);
 		handler[me] = OPENED;
 		live = me;
@@ -149,6 +156,9 @@ end:
 	/* p2p.ServeStream */
 	:: d_step { handler[me] == OPENED && !nodeAdmits ->
 		printf("node: refuses stream %d\n", me);
+#ifdef NO_RETRY
+		gaveUp = true;
+#endif
 		breakInbound(me);
 		freeSlot()
 	}
