@@ -172,7 +172,7 @@ func (s *Server) approvalsPage(
 	}
 
 	page := wire.Requests{Requests: make([]wire.Request, 0, len(list)), Next: next}
-	indexed := s.awaitIndexed(ctx, list)
+	s.awaitIndexed(ctx, list)
 	keys, err := s.lastKeyChange(v, list)
 	if err != nil {
 		return page, err
@@ -191,7 +191,7 @@ func (s *Server) approvalsPage(
 		if err != nil {
 			return page, err
 		}
-		shown.Equal = s.equalCalls(ctx, &list[i], indexed, keys)
+		shown.Equal = s.equalCalls(ctx, &list[i], keys)
 		page.Requests = append(page.Requests, shown)
 
 		size += len(shown.Text) + len(shown.Bound)
@@ -202,19 +202,17 @@ func (s *Server) approvalsPage(
 	return page, nil
 }
 
-// awaitIndexed waits briefly for the call index to reach the entries of the listed requests. It returns the number of
-// entries in the index, or 0 if there is no index or no request.
-func (s *Server) awaitIndexed(ctx context.Context, list []approvals.Request) int64 {
+// awaitIndexed waits briefly for the call index to reach the entries of the listed requests.
+func (s *Server) awaitIndexed(ctx context.Context, list []approvals.Request) {
 	if s.cfg.CallIndex == nil || len(list) == 0 {
-		return 0
+		return
 	}
 
 	var latest int64
 	for i := range list {
 		latest = max(latest, list[i].Entry)
 	}
-	indexed, _ := s.cfg.CallIndex.Await(ctx, latest) // 0 after an error, which equalCalls reports as unknown
-	return indexed
+	_, _ = s.cfg.CallIndex.Await(ctx, latest) // equalCalls reports an index that is behind
 }
 
 // lastKeyChange returns the last change of the region's keys, across which call IDs cannot be compared. It returns nil
@@ -228,22 +226,31 @@ func (s *Server) lastKeyChange(v view, list []approvals.Request) (*callindex.Key
 
 // equalCalls returns the earlier calls with the same call ID as a request, or nil if there are none. The result is
 // marked unknown if the node cannot tell, because an approver would take nil as proof that the call has never run.
-// indexed is the number of entries in the call index.
 func (s *Server) equalCalls(
-	ctx context.Context, request *approvals.Request, indexed int64, keys *callindex.KeyChange,
-) *wire.EqualCalls {
-	if s.cfg.CallIndex == nil || indexed < request.Entry {
-		return &wire.EqualCalls{Unknown: true}
+	ctx context.Context, request *approvals.Request, keys *callindex.KeyChange,
+) (equal *wire.EqualCalls) {
+	unknown := &wire.EqualCalls{Unknown: true}
+	if s.cfg.CallIndex == nil {
+		return unknown
 	}
 
-	equal, err := s.cfg.CallIndex.EqualCalls(ctx, hexOf(request.Call), request.Agent)
+	err := s.cfg.CallIndex.RetryRebuilt(func() error {
+		indexed, err := s.cfg.CallIndex.Await(ctx, 0)
+		if err != nil || indexed < request.Entry {
+			equal = unknown
+			return err
+		}
 
-	// An identical call from before a key change has another ID, so look for calls that cannot be compared.
-	if err == nil && equal == nil {
-		equal, err = keys.Uncompared(ctx, request.Agent, request.Tool)
-	}
+		equal, err = s.cfg.CallIndex.EqualCalls(ctx, hexOf(request.Call), request.Agent)
+
+		// An identical call from before a key change has another ID, so look for calls that cannot be compared.
+		if err == nil && equal == nil {
+			equal, err = keys.Uncompared(ctx, request.Agent, request.Tool)
+		}
+		return err
+	})
 	if err != nil {
-		return &wire.EqualCalls{Unknown: true}
+		return unknown
 	}
 	return equal
 }

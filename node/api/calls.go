@@ -90,24 +90,28 @@ func (s *Server) queryIndexWithView(
 				"Try another node in the region.")
 	}
 	return s.withViewInSlot(r.Context(), Stale, func(ctx context.Context, state view) (*reply, error) {
-		lag, err := s.awaitIndex(ctx, state)
-		if err != nil {
-			return nil, err
-		}
-
-		// After a recovery, the index may still have calls from entries that the ledger has lost.
-		if s.cfg.CallIndex.Generation() != state.generations.ID() {
-			return nil, &UnavailableError{
-				Reason: "The region was restored, and the call index is being checked against the ledger",
-			}
-		}
-
 		attested, err := state.AttestedSize()
 		if err != nil {
 			return nil, err
 		}
 
-		result, err := read(ctx, state, attested)
+		var lag *wire.IndexLag
+		var result any
+		err = s.cfg.CallIndex.RetryRebuilt(func() (err error) {
+			if lag, err = s.awaitIndex(ctx, state); err != nil {
+				return err
+			}
+
+			// After a recovery, the index may still have calls from entries that the ledger has lost.
+			if s.cfg.CallIndex.Generation() != state.generations.ID() {
+				return &UnavailableError{
+					Reason: "The region was restored, and the call index is being checked against the ledger",
+				}
+			}
+
+			result, err = read(ctx, state, attested)
+			return err
+		})
 		switch {
 		case errors.Is(err, callindex.ErrNotFound) && lag != nil:
 			missing := failf(http.StatusNotFound,

@@ -243,16 +243,37 @@ func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
 		}
 
 		shown := v.visibleEntry(r, e, attested)
-		hasReason, err := s.resolveReason(principalOf(r), &shown)
-		if err := cmp.Or(err, s.addCallRow(ctx, principalOf(r), e, &shown)); err != nil {
+		hasReason, err1 := s.resolveReason(principalOf(r), &shown)
+		lag, err2 := s.addCurrentCallRow(ctx, principalOf(r), v, e, &shown)
+		if err := cmp.Or(err1, err2); err != nil {
 			return nil, err
 		}
 
 		if hasReason || shown.Call != nil {
 			logAttachmentAccess(r)
 		}
-		return jsonReply(shown, nil)
+		return indexReply(shown, lag, v.first)
 	})
+}
+
+// addCurrentCallRow is [Server.addCallRow] for a request that has not waited for the index. An index that is being
+// rebuilt lacks the call's result, so this waits briefly, and returns the remaining lag.
+func (s *Server) addCurrentCallRow(
+	ctx context.Context, who *auth.Principal, v view, e *entry.Entry, shown *wire.Entry,
+) (lag *wire.IndexLag, err error) {
+	usesIndex := s.cfg.CallIndex != nil && e.IsCall() && who.Has(auth.Reader)
+	if !usesIndex {
+		return nil, s.addCallRow(ctx, who, e, shown)
+	}
+
+	err = s.cfg.CallIndex.RetryRebuilt(func() (err error) {
+		// Reading one entry is no reason to build an index.
+		if s.cfg.CallIndex.IsFollowing() {
+			lag, err = s.awaitIndex(ctx, v)
+		}
+		return cmp.Or(err, s.addCallRow(ctx, who, e, shown))
+	})
+	return lag, err
 }
 
 // addCallRow sets shown.Call, if the entry is a tool call and the sender may see what its agent sent.

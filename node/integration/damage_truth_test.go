@@ -203,7 +203,8 @@ func (u *usedRegion) examine(t *testing.T, n *node.Node, isLost func(acknowledge
 		}
 	}
 
-	e.checkIndexesForErasedText()
+	e.checkCallIndex()
+	e.checkMemoryIndex()
 	return e.refusals
 }
 
@@ -361,12 +362,56 @@ func (e *examination) checkSession(proof acknowledged) {
 	}
 }
 
-// checkIndexesForErasedText reads the call index and the memory index. They may fail or be wrong, but even they must
-// not return what was erased.
-func (e *examination) checkIndexesForErasedText() {
-	calls, _ := e.client.Calls("").List(e.t.Context(), wire.CallQuery{Text: "make*"})
-	memories, _ := e.client.Recall(e.t.Context(), wire.MemoryQuery{Query: "fact"}, nil)
-	if found := check.Must(json.Marshal([]any{calls, memories})); bytes.Contains(found, []byte(erasedMark)) {
-		e.t.Errorf("an index returns erased text: %s", found)
+// isIndexRefused is [examination.isRefused] for a search. That also fails if its attachments or its node do.
+func (e *examination) isIndexRefused(err error) bool {
+	if len(e.refusals) == 0 {
+		return e.isRefused(err)
 	}
+	return err != nil
+}
+
+func (e *examination) checkCallIndex() {
+	ctx := client.AwaitIndex(e.t.Context(), func(wire.IndexLag) {})
+	page, err := e.client.Calls("").List(ctx, wire.CallQuery{Tool: "Bash", Limit: wire.PageItemsMax})
+	if e.isIndexRefused(err) {
+		return
+	}
+
+	for _, proof := range slices.Backward(e.proofs) {
+		if !proof.isCall || proof.index() < page.FirstEntry {
+			continue
+		}
+		if len(page.Calls) == 0 || page.Calls[0].Digest != proof.receipt.Digest {
+			e.t.Errorf("false answer: the list of calls lacks entry %d", proof.index())
+			return
+		}
+
+		call := page.Calls[0]
+		page.Calls = page.Calls[1:]
+		isTrue := call.Session == proof.receipt.Session && strings.Contains(proof.text, call.Command)
+		if !isTrue || (call.Command == "" && call.ArgumentsState == "") {
+			e.t.Errorf("false answer: entry %d is listed as %+v", proof.index(), call)
+		}
+	}
+	check.Equal(e.t, len(page.Calls), 0)
+}
+
+func (e *examination) checkMemoryIndex() {
+	ctx := client.AwaitIndex(e.t.Context(), func(wire.IndexLag) {})
+	found, err := e.client.Recall(ctx, wire.MemoryQuery{Query: "fact"}, nil)
+	if e.isIndexRefused(err) {
+		return
+	}
+
+	var got, want []string
+	for _, memory := range found {
+		got = append(got, memory.Text)
+	}
+	for _, proof := range e.proofs {
+		isLost := e.isLost != nil && e.isLost(proof) && len(got) == 0
+		if proof.receipt.Action == action.MemoryStore && proof.text != "" && !isLost {
+			want = append(want, proof.text)
+		}
+	}
+	check.Equal(e.t, got, want)
 }

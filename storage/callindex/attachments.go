@@ -51,9 +51,9 @@ const isErased = `SELECT EXISTS (SELECT 1 FROM erased WHERE kind = 'sha256' AND 
 func (x *Index) attachmentReader(ctx context.Context) calls.ReadFunc {
 	return func(ref *calls.Ref) (text string, erased bool, err error) {
 		// This comes first, because a voter overwrites an attachment a moment after the erasure is committed.
-		found := x.db.QueryRowContext(ctx, isErased, hex.EncodeToString(ref.Sum), ref.Session, ref.Agent, ref.Entry)
-		if err := found.Scan(&erased); err != nil || erased {
-			return "", erased, x.removeIfDamaged(err)
+		err = x.queryValue(ctx, &erased, isErased, hex.EncodeToString(ref.Sum), ref.Session, ref.Agent, ref.Entry)
+		if err != nil || erased {
+			return "", erased, err
 		}
 
 		source := x.attachments.Load()

@@ -1,9 +1,10 @@
 // Package callindex indexes tool calls for search by time, agent, effect, verdict or keyword, and ledger entries by
 // agent, session, action and gate.
 //
-// The index is a SQLite database stored next to the ledger and is not authoritative. If it is missing or corrupted, it
-// is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the local agents' log. On a pruned ledger, it
-// starts at the first retained entry; see [Index.PruneBefore].
+// The index is a SQLite database stored next to the ledger and is not authoritative. Every read is checked. If the file
+// is missing or corrupted, it is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the local agents'
+// log. That log lacks older calls, so a rebuild keeps their intact rows. On a pruned ledger, the index starts at the
+// first retained entry; see [Index.PruneBefore].
 //
 // The row of an entry is written once, as package calls derives it. Results and decisions are stored apart, and are
 // joined with their calls in each search.
@@ -34,7 +35,7 @@ import (
 )
 
 const (
-	formVersion   = 32                    // version of the tables; an index with another one is rebuilt
+	formVersion   = 33                    // version of the tables; see [Index.migrate]
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -43,7 +44,9 @@ const (
 
 // writerSettings keep the pages of a large transaction in memory (16 MiB), and let several transactions share a
 // checkpoint. With SQLite's defaults, the last page of each active session is written several times for each batch.
-const writerSettings = `PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY; PRAGMA wal_autocheckpoint = 8192`
+// A replaced row is overwritten, so that [Index.salvage] cannot take it for the current one.
+const writerSettings = `PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY; PRAGMA wal_autocheckpoint = 8192;
+	PRAGMA secure_delete = FAST`
 
 // The tables. words is a full-text index. It has the words of a call, and one token for each of its facets.
 // So for every combination of filters, SQLite can read the calls in order of time and stop at the end of the page.
@@ -62,7 +65,8 @@ CREATE TABLE calls (
 	awaits   INTEGER,             -- key of its followup
 	record   TEXT,                -- id in the log of the machine
 	replicas TEXT,                -- who may repeat it; null unless it names a request, as below
-	request  TEXT                 -- short id of a call that has asked, or has used its approval
+	request  TEXT,                -- short id of a call that has asked, or has used its approval
+	sum      BLOB                 -- see rowSum; null unless record is set
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
@@ -92,6 +96,9 @@ type Index struct {
 	db     *sql.DB
 	packer packer
 
+	reading sync.RWMutex // shared by searches, and held after writing while the file is opened
+	builds  atomic.Int64 // counts how often the file was opened
+
 	writing  sync.Mutex // held during a transaction
 	write    *sql.Conn
 	prepared map[string]*sql.Stmt // prepared statements of write, by their text
@@ -114,7 +121,7 @@ type Index struct {
 	changed chan struct{} // closed by the next change
 }
 
-// Open opens the index in a file. It creates a new one if the file is missing, damaged or of another version.
+// Open opens the index in a file. It migrates an older version, and rebuilds a file that is missing or damaged.
 func Open(ctx context.Context, path string) (*Index, error) {
 	db, err := sqlindex.Open(path, busyTimeout)
 	if err != nil {
@@ -143,11 +150,7 @@ func newIndex(ctx context.Context, path string, db *sql.DB) (*Index, error) {
 	x.want = sync.OnceFunc(func() { close(x.wanted) })
 
 	x.writing.Lock()
-	err := x.connect(ctx)
-	if needsRebuild(err) {
-		x.remove()
-		err = x.connect(ctx)
-	}
+	err := x.open(ctx)
 	x.writing.Unlock()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open the call index %s: %w", path, err), x.Close())
@@ -179,16 +182,6 @@ func (x *Index) createFile() error {
 	return nil
 }
 
-// needsRebuild reports whether an index must be rebuilt.
-func needsRebuild(err error) bool { return sqlindex.Unusable(err) || errors.Is(err, errUnreadableRow) }
-
-// remove deletes the file, unless another process has already replaced it.
-func (x *Index) remove() {
-	if x.path != "" && !x.isFileReplaced() {
-		sqlindex.Remove(x.path)
-	}
-}
-
 // isFileReplaced reports whether the file has been replaced or deleted since it was opened.
 func (x *Index) isFileReplaced() bool {
 	if x.path == "" {
@@ -200,17 +193,48 @@ func (x *Index) isFileReplaced() bool {
 	return err != nil || was == nil || !os.SameFile(*was, is)
 }
 
-// connect opens the file for writing, and creates the tables in a new one. The caller must hold writing.
-func (x *Index) connect(ctx context.Context) error {
+// open opens the file, and migrates or replaces it if necessary. The caller must hold writing.
+func (x *Index) open(ctx context.Context) error {
+	// A search that is still running would return its connection to the old file to the pool.
+	x.reading.Lock()
+	defer x.reading.Unlock()
+	x.builds.Add(1)
+	x.entries.Store(0)
+
+	err := x.connect(ctx)
+	if needsRebuild(err) {
+		err = x.migrate(ctx)
+	}
+	if needsRebuild(err) {
+		if err = x.setAside(); err == nil {
+			err = x.connect(ctx)
+		}
+	}
+	if err == nil {
+		err = x.salvage(ctx)
+	}
+
+	if err != nil {
+		x.file.Store(nil) // so that the next use tries again
+	}
+	return err
+}
+
+func (x *Index) disconnect() {
 	if x.write != nil {
-		_ = x.write.Close() // connection to a deleted file
+		_ = x.write.Close() // it has no transaction
 		x.write = nil
 	}
 
 	x.db.SetMaxIdleConns(-1) // closes idle connections
 	x.db.SetMaxIdleConns(readersMax)
 	x.prepared = map[string]*sql.Stmt{}
-	x.entries.Store(0)
+}
+
+// connect opens the file for writing, and creates the tables in a new one.
+func (x *Index) connect(ctx context.Context) error {
+	x.disconnect()
+
 	err := x.createFile()
 	if err != nil {
 		return err
@@ -269,13 +293,13 @@ func (x *Index) runWrite(ctx context.Context, run func() error) error {
 	defer x.writing.Unlock()
 
 	if x.write == nil || x.isFileReplaced() {
-		if err := x.connect(ctx); err != nil {
+		if err := x.open(ctx); err != nil {
 			return err
 		}
 	}
 
 	if err := x.transact(ctx, run); err != nil {
-		return x.removeIfDamaged(err)
+		return x.setAsideIfDamaged(err)
 	}
 
 	x.notifyChanged()
@@ -313,18 +337,6 @@ func (x *Index) transact(ctx context.Context, run func() error) error {
 		return err
 	}
 	return nil
-}
-
-// ErrDamaged indicates a damaged index. Its file has been deleted.
-var ErrDamaged = errors.New("the call index was damaged and is being rebuilt: try again in a moment")
-
-// removeIfDamaged deletes the file if an error shows that it is damaged.
-func (x *Index) removeIfDamaged(err error) error {
-	if !needsRebuild(err) {
-		return err
-	}
-	x.remove()
-	return fmt.Errorf("%w (%w)", ErrDamaged, err)
 }
 
 // ErrNotFound indicates an id without a call.

@@ -305,26 +305,6 @@ func BenchmarkMillionCalls(b *testing.B) {
 	}
 }
 
-// TestCountUnsent_ExcludesClearedCalls checks that a call that was removed from the index does not wait to be sent.
-func TestCountUnsent_ExcludesClearedCalls(t *testing.T) {
-	x := openIndex(t, filepath.Join(t.TempDir(), "x.db"))
-	addSampleCalls(t, x, 0, 5)
-	if err := x.TrackUnsent(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-
-	addSampleCalls(t, x, 5, 10)
-	if n, err := x.CountUnsent(t.Context()); n != 10 || err != nil {
-		t.Errorf("%d calls are to be sent, %v; want 10", n, err)
-	}
-	if err := x.Write(t.Context(), func(w *callindex.Writer) error { return w.Clear() }); err != nil {
-		t.Fatal(err)
-	}
-	if n, err := x.CountUnsent(t.Context()); n != 0 || err != nil {
-		t.Errorf("%d calls of an empty index are to be sent, %v", n, err)
-	}
-}
-
 func TestWriter_DoesNotInflateCommand(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.db")
 	x := openIndex(t, path)

@@ -134,6 +134,16 @@ func (x *Index) EnableFollowing(ctx context.Context) error {
 	})
 }
 
+// IsFollowing reports whether somebody has needed the index, so that it reads the ledger.
+func (x *Index) IsFollowing() bool {
+	select {
+	case <-x.wanted:
+		return true
+	default:
+		return false
+	}
+}
+
 // A search waits for the index only briefly, and only if the index can catch up in that time.
 const (
 	awaitedMax   = 20_000 // entries
@@ -197,7 +207,9 @@ func (x *Index) indexNextBatch(ctx context.Context, l fsm.ViewOpener, last int64
 		return last, false, nil
 	}
 
+	var build int64
 	err = x.Write(ctx, func(w *Writer) (err error) {
+		build = x.builds.Load()
 		if next, err = w.nextEntryToIndex(view, size); err != nil {
 			return err
 		}
@@ -214,20 +226,34 @@ func (x *Index) indexNextBatch(ctx context.Context, l fsm.ViewOpener, last int64
 		more = next < size
 		return w.addBatch(view, batch, next)
 	})
+	if errors.Is(err, errOtherLedger) && x.isFileReplaced() {
+		return x.indexNextBatch(ctx, l, -1)
+	}
 	if err != nil {
 		return last, false, err
 	}
 
-	if generations.ID() != x.Generation() {
-		// The count of one generation must never be seen with the id of another.
-		x.entries.Store(0)
-		x.generation.Store(generations.ID())
+	x.publishProgress(build, generations.ID(), next)
+	return next, more, nil
+}
+
+// publishProgress tells searches how many entries of a generation the index has, unless it was rebuilt meanwhile.
+func (x *Index) publishProgress(build int64, generation string, entries int64) {
+	x.reading.RLock()
+	defer x.reading.RUnlock()
+	if build != x.builds.Load() {
+		return
 	}
 
-	x.entries.Store(next)
+	if generation != x.Generation() {
+		// The count of one generation must never be seen with the id of another.
+		x.entries.Store(0)
+		x.generation.Store(generation)
+	}
+
+	x.entries.Store(entries)
 	// Await may have checked before the count was stored, so it is woken again.
 	x.notifyChanged()
-	return next, more, nil
 }
 
 // addBatch adds consecutive entries, and moves the ledger's cursor to next, the entry after them.
@@ -250,7 +276,7 @@ func (w *Writer) addBatch(view *fsm.View, batch []*entry.Entry, next int64) erro
 }
 
 // nextEntryToIndex returns the first entry that the ledger has and the index lacks. If the index belongs to another
-// ledger, next clears it.
+// ledger, it returns [errOtherLedger].
 func (w *Writer) nextEntryToIndex(v *fsm.View, size int64) (int64, error) {
 	first, err := v.Ledger().First()
 	if err != nil {
@@ -275,10 +301,7 @@ func (w *Writer) nextEntryToIndex(v *fsm.View, size int64) (int64, error) {
 		}
 	}
 
-	if err := w.Clear(); err != nil {
-		return 0, err
-	}
-	return first, w.advanceCursor(cursorFirst, first)
+	return 0, errOtherLedger
 }
 
 func sumOf(v *fsm.View, index int64) (string, error) {

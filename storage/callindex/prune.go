@@ -223,7 +223,7 @@ func (x *Index) Shrink(ctx context.Context) error {
 		return nil // the next transaction opens the file again
 	}
 	if _, err := x.write.ExecContext(ctx, `PRAGMA wal_checkpoint(TRUNCATE)`); err != nil {
-		return fmt.Errorf("shrink the call index: %w", x.removeIfDamaged(err))
+		return fmt.Errorf("shrink the call index: %w", x.setAsideIfDamaged(err))
 	}
 	return nil
 }

@@ -238,7 +238,7 @@ func (x *Index) queryRows(ctx context.Context, query string, args ...any) ([]*Ro
 	rows := make([]*Row, len(stored))
 	for i := range stored {
 		if rows[i], err = stored[i].complete(); err != nil {
-			return nil, x.removeIfDamaged(err)
+			return nil, x.setAsideIfDamaged(err)
 		}
 	}
 	return rows, nil
@@ -252,15 +252,19 @@ func (x *Index) Describe(ctx context.Context, e *entry.Entry) (*wire.Call, error
 		return nil, nil //nolint:nilnil // there is none
 	}
 
+	if err := x.recreateIfDeleted(ctx); err != nil {
+		return nil, err
+	}
+
 	stored := storedRow{row: Row{Row: *call}}
 	const query = `SELECT (SELECT followup FROM followups WHERE call = ?)`
-	if err := x.db.QueryRowContext(ctx, query, call.Awaits).Scan(&stored.followup); err != nil {
-		return nil, x.removeIfDamaged(err)
+	if err := x.queryValue(ctx, &stored.followup, query, call.Awaits); err != nil {
+		return nil, err
 	}
 
 	row, err := stored.complete()
 	if err != nil {
-		return nil, x.removeIfDamaged(err)
+		return nil, x.setAsideIfDamaged(err)
 	}
 	return &row.Call, row.ReadAttachments(x.attachmentReader(ctx))
 }
@@ -495,6 +499,13 @@ func (x *Index) queryNumber(ctx context.Context, query string, args ...any) (int
 	return found[0], nil
 }
 
+// queryValue runs a query that finds one value by its key. Unlike [queryAll], it spares the cost of a deadline.
+func (x *Index) queryValue(ctx context.Context, into any, query string, args ...any) error {
+	x.reading.RLock()
+	defer x.reading.RUnlock()
+	return x.setAsideIfDamaged(x.db.QueryRowContext(ctx, query, args...).Scan(into))
+}
+
 // queryAll runs a query and returns a value for each row. columns returns the fields of a value for the columns of the
 // row.
 func queryAll[T any](
@@ -503,6 +514,9 @@ func queryAll[T any](
 	if err := x.recreateIfDeleted(ctx); err != nil {
 		return nil, err
 	}
+
+	x.reading.RLock()
+	defer x.reading.RUnlock()
 
 	within, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
@@ -521,7 +535,7 @@ func queryAll[T any](
 		err = ErrSlow
 	}
 	if err != nil {
-		return nil, fmt.Errorf("search calls: %w", x.removeIfDamaged(err))
+		return nil, fmt.Errorf("search calls: %w", x.setAsideIfDamaged(err))
 	}
 	return list, nil
 }

@@ -12,7 +12,7 @@ func TestSumsCache_IsUsedOnlyAtItsCursors(t *testing.T) {
 		isValid bool
 	}{
 		"no change": {func(*Writer) error { return nil }, true},
-		"Clear":     {(*Writer).Clear, false},
+		"a rebuild": {func(w *Writer) error { return w.SetCursor(cursorLedger, "") }, false},
 		"pruning":   {func(w *Writer) error { return w.advanceCursor(cursorFirst, 1) }, false},
 	} {
 		x := newActiveIndex(t)

@@ -64,28 +64,30 @@ type countKey struct {
 
 // Write changes the index in one transaction. Transactions of several processes run one after another.
 func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
-	err := x.runWrite(ctx, func() error {
-		// A transaction is short. With a context that can end, the driver would start a goroutine for each statement.
-		w := &Writer{
-			ctx:      context.WithoutCancel(ctx),
-			index:    x,
-			words:    map[int64]string{},
-			replace:  map[int64]string{},
-			counts:   map[countKey]int64{},
-			scores:   map[scoreKey]scoreSum{},
-			progress: map[string]*sessionProgress{},
-		}
-		if err := run(w); err != nil {
-			return err
-		}
-
-		w.flush()
-		return w.err
-	})
-	if err != nil {
+	if err := x.runWrite(ctx, func() error { return x.withWriter(ctx, run) }); err != nil {
 		return fmt.Errorf("write the call index: %w", err)
 	}
 	return nil
+}
+
+// withWriter calls run, and writes what it has buffered. It must run in a transaction.
+func (x *Index) withWriter(ctx context.Context, run func(*Writer) error) error {
+	// A transaction is short. With a context that can end, the driver would start a goroutine for each statement.
+	w := &Writer{
+		ctx:      context.WithoutCancel(ctx),
+		index:    x,
+		words:    map[int64]string{},
+		replace:  map[int64]string{},
+		counts:   map[countKey]int64{},
+		scores:   map[scoreKey]scoreSum{},
+		progress: map[string]*sessionProgress{},
+	}
+	if err := run(w); err != nil {
+		return err
+	}
+
+	w.flush()
+	return w.err
 }
 
 // flushCalls writes the new calls, and then their followups. Whatever reads or changes either must call it first.
@@ -168,21 +170,6 @@ func (w *Writer) SetCursor(source, value string) error {
 	return w.err
 }
 
-// Clear empties the index, so that all sources are read again.
-func (w *Writer) Clear() error {
-	w.flushCalls()
-
-	_, err := w.index.write.ExecContext(w.ctx, `DELETE FROM calls;
-		INSERT INTO words (words) VALUES ('delete-all');
-		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
-		INSERT INTO entries (entries) VALUES ('delete-all');
-		DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
-		DELETE FROM progress; DELETE FROM reopened; DELETE FROM responses; DELETE FROM audits;
-		DELETE FROM erased; DELETE FROM followups; DELETE FROM setbacks`)
-	w.err = cmp.Or(w.err, err)
-	return w.err
-}
-
 // Add adds a call with the given time.
 func (w *Writer) Add(at time.Time, r *Row) error {
 	if w.lastNumber == 0 {
@@ -194,10 +181,15 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 	w.lastNumber = r.Number
 	w.lastRan = max(w.lastRan, r.Ran)
 
+	w.insert(r)
+	return w.err
+}
+
+// insert adds a call that has its keys.
+func (w *Writer) insert(r *Row) {
 	w.words[r.Ran] = wordsOf(r)
 	w.newCalls = w.appendColumns(w.newCalls, r)
 	w.addToCounts(r, 1)
-	return w.err
 }
 
 // freeKey returns an unused [Row.Ran] in the millisecond of a call. If that one is full, it takes the next.
@@ -216,7 +208,7 @@ func (w *Writer) freeKey(at time.Time) int64 {
 }
 
 // callColumns has the placeholders of a row of the table calls.
-const callColumns = `(?, ?, ?, ?, ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, ''))`
+const callColumns = `(?, ?, ?, ?, ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, ''), ?)`
 
 // appendColumns appends the arguments for [callColumns].
 func (w *Writer) appendColumns(args []any, row *Row) []any {
@@ -237,12 +229,15 @@ func (w *Writer) appendColumns(args []any, row *Row) []any {
 	w.err = cmp.Or(w.err, err)
 
 	// The caller may change the row before it is written, so the arguments must not point into it.
-	var entry any
+	var entry, sum any
 	if row.Entry != nil {
 		entry = *row.Entry
 	}
+	if row.Record != "" {
+		sum = rowSum(packed)
+	}
 	return append(args, row.Ran, row.Number, row.AgentID, string(row.Verdict), packed, entry, row.Awaits, row.Record,
-		instances, wire.ShortID(row.Request))
+		instances, wire.ShortID(row.Request), sum)
 }
 
 // StepMin is the shortest time step for counts.

@@ -59,7 +59,7 @@ type Options struct {
 // When SQLite moves a row to another page, it may leave a copy behind. So texts and vectors only grow at their end, and
 // their rows are erased by zeros of the same length, which moves nothing.
 const (
-	formVersion = 4 // an index with another version is rebuilt
+	formVersion = 5 // an index with another version is rebuilt
 	schema      = `
 CREATE TABLE memories (place INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, entry INTEGER NOT NULL, memory TEXT NOT NULL,
 	replaced_by TEXT NOT NULL DEFAULT '', forgotten INTEGER NOT NULL, hidden INTEGER NOT NULL DEFAULT 0,
@@ -181,12 +181,23 @@ func (x *Index) withOpenFile(ctx context.Context, f func(context.Context) error)
 	return err
 }
 
+// withEntries is [Index.withOpenFile] for a reader that has waited for size entries. It returns [ErrRestarted] if the
+// index has lost them since.
+func (x *Index) withEntries(ctx context.Context, size int64, f func(context.Context) error) error {
+	return x.withOpenFile(ctx, func(ctx context.Context) error {
+		if x.position < size {
+			return ErrRestarted
+		}
+		return f(ctx)
+	})
+}
+
 var errDamaged = errors.New("index rows are inconsistent")
 
 func (x *Index) removeIfDamaged(err error) bool {
 	damaged := errors.Is(err, errDamaged) || sqlindex.Unusable(err)
 	if damaged {
-		x.options.Log.Warn("the memory index is damaged; rebuilding it from the ledger", "error", err)
+		x.options.Log.Warn("the memory index is damaged or from another release; rebuilding it", "error", err)
 		x.remove()
 	}
 	return damaged

@@ -92,7 +92,7 @@ func TestBind_ClearsIndexOfOtherLedger(t *testing.T) {
 	if err := x.Bind(ctx, "restored"); !errors.Is(err, ErrRestarted) {
 		t.Errorf("another ledger gives %v, want a restart", err)
 	}
-	if _, _, err := x.Get(ctx, func(string) bool { return true }, "a"); !errors.Is(err, ErrNotFound) {
+	if _, _, err := x.Get(ctx, 0, func(string) bool { return true }, "a"); !errors.Is(err, ErrNotFound) {
 		t.Errorf("the memory of the first ledger gives %v, want none", err)
 	}
 }

@@ -45,7 +45,7 @@ func (f *Follower) searchWhileLagging(
 		if err != nil {
 			return list, err
 		}
-		found, list.Degraded, err = index.Search(ctx, allowed, indexQuery(query), time.Now())
+		found, list.Degraded, err = index.Search(ctx, allowed, indexQuery(query, indexed), time.Now())
 		if err != nil {
 			return list, err
 		}

@@ -55,12 +55,12 @@ func (f *Follower) Search(
 		return wire.MemoryList{Memories: toWireMemories()}, err
 	}
 
-	found, degraded, err := x.Search(ctx, allowed, indexQuery(q), time.Now())
+	found, degraded, err := x.Search(ctx, allowed, indexQuery(q, size), time.Now())
 	return wire.MemoryList{Memories: toWireMemories(found...), Degraded: degraded}, err
 }
 
-func indexQuery(q wire.MemoryQuery) Query {
-	return Query{Text: q.Query, Limit: cmp.Or(q.Limit, wire.MemoriesDefault), After: q.After}
+func indexQuery(q wire.MemoryQuery, size int64) Query {
+	return Query{Text: q.Query, Limit: cmp.Or(q.Limit, wire.MemoriesDefault), After: q.After, Size: size}
 }
 
 // listOwned lists what an agent's owner can forget, or for a reader what anybody can. It always waits for the index,
@@ -74,7 +74,7 @@ func (f *Follower) listOwned(
 		return wire.MemoryList{Memories: toWireMemories()}, err
 	}
 
-	query := indexQuery(q)
+	query := indexQuery(q, size)
 	query.Text = "" // a match would give away the words of a text that is withheld
 	query.Owners = func(owner string) bool { return agent == nil || owner == agent.Payer() }
 
@@ -97,7 +97,7 @@ func (f *Follower) Get(ctx context.Context, size int64, a *registry.Agent, prefi
 	}
 
 	hidden := func(m Memory) bool { return m.Hidden && a != nil }
-	m, history, err := x.Get(ctx, allowed, prefix)
+	m, history, err := x.Get(ctx, size, allowed, prefix)
 	if err != nil || hidden(m) {
 		return nil, cmp.Or(err, ErrNotFound)
 	}

@@ -50,6 +50,7 @@ type Query struct {
 	Text  string
 	Limit int
 	After int64 // [Memory.Index] of the last memory of the page before, or 0
+	Size  int64 // the search fails with [ErrRestarted] if the index has fewer entries
 
 	// Owners, if set, selects all memories of some owners that are not forgotten, instead of the live ones of all.
 	Owners func(owner string) bool
@@ -78,7 +79,7 @@ func (x *Index) Search(
 	}
 
 	vector := x.embedQuery(ctx, query.Text)
-	err = x.withOpenFile(ctx, func(ctx context.Context) error {
+	err = x.withEntries(ctx, query.Size, func(ctx context.Context) error {
 		v := x.visibleRows(allowed, query.Owners, now.UnixMilli())
 		if x.options.Embed != nil && !query.isListing() {
 			degraded = v.explainDegraded(vector)
@@ -317,9 +318,9 @@ func inSameRun(a, b *row) bool {
 // are not live. The history has its versions, oldest first and itself included: at most [ResultsMax] before it, and as
 // many after it.
 func (x *Index) Get(
-	ctx context.Context, allowed func(key string) bool, prefix string,
+	ctx context.Context, size int64, allowed func(key string) bool, prefix string,
 ) (m Memory, history []Memory, err error) {
-	err = x.withOpenFile(ctx, func(ctx context.Context) error {
+	err = x.withEntries(ctx, size, func(ctx context.Context) error {
 		bounds := []any{prefix, prefix + "\x7f"}
 		if err := x.read(ctx, `WHERE id >= ? AND id < ?`, bounds, func(_ int64, other Memory, _ string) error {
 			if allowed(other.Key) {

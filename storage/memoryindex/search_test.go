@@ -147,20 +147,20 @@ func TestSearch_FindsOnlyLiveMemories(t *testing.T) {
 			"newes": {"old", "newer", "newest"},
 			"fore":  {"foreign"},
 		} {
-			if _, history, err := f.Get(t.Context(), allScopes, id); err != nil || !slices.Equal(ids(history), want) {
+			if _, history, err := f.Get(t.Context(), 0, allScopes, id); err != nil || !slices.Equal(ids(history), want) {
 				t.Errorf("the history of %s is %v (%v), want %v", id, ids(history), err, want)
 			}
 		}
 
-		if m, _, err := f.Get(t.Context(), onlyScope(""), "for"); err != nil || !m.Forgotten || m.Text != "" {
+		if m, _, err := f.Get(t.Context(), 0, onlyScope(""), "for"); err != nil || !m.Forgotten || m.Text != "" {
 			t.Errorf("the forgotten memory is %+v (%v)", m, err)
 		}
 		f.reopen(Options{})
 	}
 
-	_, _, err := f.Get(t.Context(), allScopes, "new")
+	_, _, err := f.Get(t.Context(), 0, allScopes, "new")
 	check.ErrorIs(t, err, ErrAmbiguous)
-	_, _, err = f.Get(t.Context(), onlyScope("other"), "new")
+	_, _, err = f.Get(t.Context(), 0, onlyScope("other"), "new")
 	check.ErrorIs(t, err, ErrNotFound)
 }
 
@@ -248,7 +248,7 @@ func TestSearch_Limits(t *testing.T) {
 	if n := len(f.search(allScopes, "Same", ResultsMax+1)); n != ResultsMax {
 		t.Errorf("a search found %d memories, want %d", n, ResultsMax)
 	}
-	if _, history, err := f.Get(t.Context(), allScopes, "v101"); len(history) != ResultsMax+1 {
+	if _, history, err := f.Get(t.Context(), 0, allScopes, "v101"); len(history) != ResultsMax+1 {
 		t.Errorf("a history has %d versions (%v), want %d", len(history), err, ResultsMax+1)
 	}
 

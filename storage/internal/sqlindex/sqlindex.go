@@ -1,8 +1,8 @@
-// Package sqlindex opens, versions and discards the SQLite file of an index.
+// Package sqlindex opens, checks, versions and discards the SQLite file of an index.
 //
-// An index can be rebuilt from its sources, so it is never migrated or repaired: if [Unusable] reports true, the owner
-// calls [Remove] and rebuilds it. Only the user can read its files. The package does not manage connections or
-// transactions.
+// Every page has a checksum, so a statement that reads a damaged page fails, and [Unusable] reports true for its error.
+// The owner then calls [Remove] and rebuilds the index, or [SetAside] and [Salvage] if some rows have no other source.
+// Only the user can read an index's files. The package does not manage connections or transactions.
 package sqlindex
 
 import (
@@ -20,7 +20,10 @@ import (
 	sqlite3 "modernc.org/sqlite/lib"
 )
 
-var errOtherVersion = errors.New("schema version mismatch")
+var (
+	errOtherVersion = errors.New("schema version mismatch")
+	errInconsistent = errors.New("the integrity check failed")
+)
 
 // Create creates the file of an index if it is missing, and returns its identity. Call it before the first connection:
 // SQLite would create the file with a wider mode, and gives its other files the mode of this one.
@@ -47,8 +50,12 @@ func Open(path string, pragmas ...string) (*sql.DB, error) {
 		path = dir + string(filepath.Separator) + path
 	}
 
-	settings := append([]string{"journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...)
-	return sql.Open("sqlite", "file:"+url.PathEscape(path)+"?_pragma="+strings.Join(settings, "&_pragma="))
+	if err := registerVFS(); err != nil {
+		return nil, err
+	}
+
+	settings := append([]string{"vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...)
+	return sql.Open("sqlite", "file:"+url.PathEscape(path)+"?"+strings.Join(settings, "&_pragma="))
 }
 
 // Conn is a [*sql.Conn], or a [*sql.DB] with a single connection.
@@ -79,6 +86,22 @@ func EnsureSchema(ctx context.Context, conn Conn, schema string, version int) er
 	return err
 }
 
+// CheckIntegrity reads every page of an index on a connection of its own, and compares the tables with their indexes.
+// If it finds damage, [Unusable] is true for the error.
+func CheckIntegrity(ctx context.Context, path string, pragmas ...string) error {
+	db, err := Open(path, pragmas...)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+
+	var verdict string
+	if err := db.QueryRowContext(ctx, `PRAGMA integrity_check(1)`).Scan(&verdict); err != nil || verdict == "ok" {
+		return err
+	}
+	return fmt.Errorf("%w: %s", errInconsistent, verdict)
+}
+
 // Unusable reports whether an error shows that the file is corrupt, is no database, or has another version.
 func Unusable(err error) bool {
 	if failure, ok := errors.AsType[*sqlite.Error](err); ok {
@@ -87,13 +110,13 @@ func Unusable(err error) bool {
 			return true
 		}
 	}
-	return errors.Is(err, errOtherVersion)
+	return errors.Is(err, errOtherVersion) || errors.Is(err, errInconsistent)
 }
 
 // Remove deletes the files of an index. It ignores errors, because opening the index shows what is left.
 func Remove(path string) {
 	// The database goes last, so that a crash leaves no orphaned log with old pages.
-	for _, suffix := range []string{"-wal", "-shm", ""} {
+	for _, suffix := range []string{suffixLog, suffixLog + suffixSums, suffixShared, suffixSums, ""} {
 		_ = os.Remove(path + suffix)
 	}
 }

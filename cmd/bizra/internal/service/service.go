@@ -169,6 +169,12 @@ func (s *Service) startLedger(ctx context.Context) error {
 		return s.startVoter(ctx)
 	}
 
+	// A voter checks the index itself.
+	s.run(func(ctx context.Context) error {
+		s.index.CheckWeekly(ctx, nil, s.cfg.Log)
+		return nil
+	})
+
 	s.region = t.Region
 	tunnel, stop, err := t.OpenTunnel(s.cfg.Dir, s.cfg.Version, s.cfg.Log)
 	if err != nil {

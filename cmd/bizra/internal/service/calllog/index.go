@@ -41,20 +41,22 @@ type Response struct {
 	Unsent int64                `json:"unsent,omitempty"`
 }
 
-// Search adds the new lines of the log to the index, and then runs a query. If the index is damaged, it tries once
-// more with a new one.
+// Search adds the new lines of the log to the index, and then runs a query. If the index is damaged, it rebuilds it.
 func Search(
 	ctx context.Context, index *callindex.Index, home *homedir.Home, query *Query,
 ) (response Response, err error) {
-	for range 2 {
-		err = UpdateIndex(ctx, index, home)
-		if err == nil {
+	updateAndSearch := func() (err error) {
+		if err = UpdateIndex(ctx, index, home); err == nil {
 			response, err = search(ctx, index, query)
 		}
-		// A call that only the ledger has may have been made after the log was read.
-		if !errors.Is(err, callindex.ErrDamaged) && !slices.ContainsFunc(response.Page.Calls, isOnlyInLedger) {
-			break
-		}
+		return err
+	}
+
+	err = index.RetryRebuilt(updateAndSearch)
+
+	// A call that only the ledger has may have been made after the log was read.
+	if err == nil && slices.ContainsFunc(response.Page.Calls, isOnlyInLedger) {
+		err = index.RetryRebuilt(updateAndSearch)
 	}
 
 	if callindex.IsDiskError(err) {
