@@ -15,7 +15,7 @@ type Pending struct {
 func (tx *Tx) PutPending(p Pending) {
 	tx.exec(`INSERT INTO pending VALUES (?1, ?2, ?3, ?4, nullif(?5, ''))
 		ON CONFLICT DO UPDATE SET call = ?4, offered = excluded.offered`,
-		p.Record, p.Session, p.Key, string(p.Call), p.Offered)
+		p.Record, p.Session, p.Key, addChecksum(p.Call), p.Offered)
 }
 
 // DeletePending deletes a pending call, if it exists.
@@ -41,7 +41,7 @@ func (tx *Tx) AllPending() []Pending { return tx.queryPending("") }
 
 func (tx *Tx) queryPending(where string, args ...any) (all []Pending) {
 	for r := range tx.queryRows("SELECT record, session, key, call FROM pending "+where+" ORDER BY rowid", args...) {
-		all = append(all, Pending{Record: r.text(0), Session: r.text(1), Key: r.text(2), Call: []byte(r.text(3))})
+		all = append(all, Pending{Record: r.text(0), Session: r.text(1), Key: r.text(2), Call: r.intactJSON(3)})
 	}
 	return all
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// Each column with the name of a type has that type as JSON. A file must have these statements byte for byte; see
-// [Tx.checkSchema].
+// Each column with the name of a type has that type as JSON, with a checksum; see [addChecksum]. A file must have these
+// statements byte for byte; see [Tx.checkSchema].
 const schema = `
 CREATE TABLE log (position INTEGER PRIMARY KEY, line TEXT NOT NULL); -- position counts the bytes of all lines so far
 CREATE TABLE pending (record TEXT NOT NULL, session TEXT NOT NULL, key TEXT NOT NULL, call TEXT NOT NULL,

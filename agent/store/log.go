@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -23,9 +24,9 @@ const (
 
 // Log appends a line to the log.
 func (tx *Tx) Log(line *LogLine) {
-	data := line.Encode()
+	data := addChecksum(line.Encode())
 	tx.exec("INSERT INTO log VALUES (ifnull((SELECT max(position) FROM log), 0) + ?, ?)",
-		int64(len(data)), string(data))
+		int64(len(data)), data)
 	tx.exec("DELETE FROM log WHERE position <= last_insert_rowid() - ?", int64(logBytesMax))
 }
 
@@ -72,7 +73,7 @@ func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
 
 		for _, stored := range page {
 			before = stored.position
-			if line := parseLine(stored.data); line != nil && !yield(line, nil) {
+			if line := parseLine(stored.data); line.ID != "" && !yield(line, nil) {
 				return
 			}
 		}
@@ -108,7 +109,8 @@ func (s *Store) Records() iter.Seq2[*LogLine, error] {
 }
 
 // ReadLog calls each for at most limit lines after a cursor, in order, and returns the cursor after them. The first
-// cursor is "". If the log no longer has the cursor's line, ReadLog begins again with the oldest one.
+// cursor is "". If the log no longer has the cursor's line, ReadLog begins again with the oldest one. A line without an
+// ID stands for one that is unreadable or missing.
 func (s *Store) ReadLog(cursor string, limit int, each func(*LogLine) error) (next string, err error) {
 	var after int64
 	_, _ = fmt.Sscan(cursor, &after) // an invalid cursor matches no line
@@ -129,13 +131,15 @@ func (s *Store) ReadLog(cursor string, limit int, each func(*LogLine) error) (ne
 	}
 
 	for _, stored := range page {
-		line := parseLine(stored.data)
-		if line == nil {
-			continue
+		// A position counts bytes, so it shows if a damaged page hides lines.
+		followsGap := after > 0 && stored.position-int64(len(stored.data)) != after
+		if followsGap && hasChecksum(string(stored.data)) {
+			err = each(&LogLine{first: stored.data, IsDamaged: true})
 		}
-		if err := each(line); err != nil {
+		if err := cmp.Or(err, each(parseLine(stored.data))); err != nil {
 			return cursor, err
 		}
+		after = stored.position
 	}
 	return page[len(page)-1].cursor(), nil
 }

@@ -62,7 +62,7 @@ func TestReadLog(t *testing.T) {
 	s.Log(&LogLine{ID: "d"})
 	mustUpdate(t, s, func(tx *Tx) { tx.exec(`INSERT INTO log VALUES (NULL, '{"id":"x","at":"2026-12-2')`) })
 	s.Log(&LogLine{ID: "e"})
-	read(10, "c", "d", "e")
+	read(10, "c", "d", "", "e")
 }
 
 func TestRecords_JoinsLinesAcrossPages(t *testing.T) {

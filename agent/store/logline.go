@@ -74,6 +74,8 @@ type LogLine struct {
 	Overruled *Ruling `json:"overruled,omitempty"`
 	Error     string  `json:"error,omitempty"` // error of the hook
 
+	IsDamaged bool `json:"-"` // the stored line is not what was written
+
 	first []byte // first line; nil before the record is in the log
 }
 
@@ -136,11 +138,12 @@ func (l *LogLine) First() []byte {
 	return l.first
 }
 
-// parseLine returns nil if another program has damaged the line.
-func parseLine(data []byte) *LogLine {
-	line := &LogLine{first: data}
-	if json.Unmarshal(data, line) != nil || line.ID == "" {
-		return nil
+// parseLine returns a line without an ID if it is unreadable.
+func parseLine(stored []byte) *LogLine {
+	data, isIntact := cutChecksum(string(stored))
+	line := &LogLine{first: []byte(data), IsDamaged: !isIntact}
+	if json.Unmarshal(line.first, line) != nil {
+		return &LogLine{first: stored, IsDamaged: true}
 	}
 	return line
 }
@@ -158,6 +161,7 @@ func (l *LogLine) add(later *LogLine) {
 	l.Failure = cmp.Or(later.Failure, l.Failure)
 	l.Ran = cmp.Or(later.Ran, l.Ran)
 	l.Proofs = append(l.Proofs, later.Proofs...)
+	l.IsDamaged = l.IsDamaged || later.IsDamaged
 
 	if personRefused := later.Decision == effect.Deny && l.Decision == effect.Ask; personRefused {
 		l.Decision = effect.Deny

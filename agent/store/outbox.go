@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,8 +96,8 @@ func (tx *Tx) Items(exceptAgents ...string) iter.Seq[*Item] {
 			item := &Item{}
 			r.decode(3, item)
 			item.Seq = uint64(r.number(0)) //nolint:gosec // a rowid
-			item.Agent = r.text(1)
-			item.Session = r.text(2)
+			item.Agent = cmp.Or(item.Agent, r.text(1))
+			item.Session = cmp.Or(item.Session, r.text(2))
 			if !yield(item) {
 				return
 			}
@@ -108,11 +109,12 @@ func (tx *Tx) Items(exceptAgents ...string) iter.Seq[*Item] {
 // [Item.Unreadable] instead.
 func (tx *Tx) ReadStep(item *Item) (size int) {
 	found := tx.queryRow("SELECT steps FROM outbox WHERE seq = ?", int64(item.Seq)) //nolint:gosec // a rowid
+	step, _ := cutChecksum(found.text(0))
 	if item.Version != ItemVersion || !found.decode(0, &item.Step) {
 		item.Step = Step{}
-		item.Unreadable = found.text(0)
+		item.Unreadable = step
 	}
-	return len(found.text(0))
+	return len(step)
 }
 
 // Chain returns what the submitter has stored about a session of the ledger: its tip and its signed envelopes.

@@ -1,9 +1,6 @@
 package store
 
-import (
-	"encoding/json"
-	"time"
-)
+import "time"
 
 // RequestNote says what a home has done about a call that asks for an approval. It keeps repeats of the call from
 // asking again. Whether the call is approved, only the region knows.
@@ -18,7 +15,7 @@ type RequestNote struct {
 
 // RequestNote returns the note about the call with an id. Notes are forgotten as responses are, and are then empty.
 func (tx *Tx) RequestNote(call string) (note RequestNote) {
-	_ = json.Unmarshal([]byte(tx.Response("request "+call).Summary), &note) // without a note, the call asks again
+	row{tx.Response("request " + call).Summary}.decode(0, &note) // without a note, the call asks again
 
 	// Somebody may have deleted the item.
 	note.Queued = note.Queued && tx.queryRow("SELECT 1 FROM outbox") != nil

@@ -304,7 +304,8 @@ func Repair(dir string) (loss string, err error) {
 		return "", fmt.Errorf("failed to move a corrupt file aside: %w", err)
 	}
 	return "The log and any unsubmitted records are corrupt and were moved to " + kept + ". " +
-		"That copy contains commands and arguments, and erasure and retention do not cover it. Delete it manually.", nil
+		"That file may have the only copy of some records. It contains commands and arguments, " +
+		"and erasure and retention do not cover it.", nil
 }
 
 // DamagedFiles returns the paths of the files that [Repair] has set aside in a home. Nothing deletes them, because they

@@ -86,12 +86,20 @@ func (r row) number(column int) (number int64) {
 	return number
 }
 
-// decode reads a column of JSON, and reports whether it is valid.
-func (r row) decode(column int, into any) bool {
-	return json.Unmarshal([]byte(r.text(column)), into) == nil
+// intactJSON returns a column of JSON, or nil if it fails its checksum.
+func (r row) intactJSON(column int) []byte {
+	if value, isIntact := cutChecksum(r.text(column)); isIntact {
+		return []byte(value)
+	}
+	return nil
 }
 
-func asJSON(value any) string { return string(homefile.Encode(value)) }
+// decode reads a column of JSON, and reports whether it is intact and valid.
+func (r row) decode(column int, into any) bool {
+	return json.Unmarshal(r.intactJSON(column), into) == nil
+}
+
+func asJSON(value any) string { return addChecksum(homefile.Encode(value)) }
 
 func (tx *Tx) readState(name string) row {
 	return tx.queryRow("SELECT value FROM state WHERE name = ?", name)

@@ -51,18 +51,35 @@ func UpdateIndex(ctx context.Context, index *callindex.Index, home *homedir.Home
 func readSome(writer *callindex.Writer, home *homedir.Home) (lines int, err error) {
 	host, _ := os.Hostname() // without a host name, the person's name is enough
 	cursor := writer.Cursor(cursorLog)
+	if cursor == "" {
+		if err := noteOlderCalls(writer, home); err != nil {
+			return 0, err
+		}
+	}
 
 	next, err := home.Store.ReadLog(cursor, linesAtATime, func(line *store.LogLine) error {
 		lines++
-		if line.At == "" {
-			return addLaterLine(writer, line)
-		}
-		return addFirstLine(writer, &home.Config, host, line)
+		return addLine(writer, &home.Config, host, line)
 	})
 	if err != nil || next == cursor {
 		return lines, err
 	}
 	return lines, writer.SetCursor(cursorLog, next)
+}
+
+func addLine(writer *callindex.Writer, config *settings.Config, host string, line *store.LogLine) (err error) {
+	switch {
+	case line.ID == "":
+	case line.At == "":
+		err = addLaterLine(writer, line)
+	default:
+		err = addFirstLine(writer, config, host, line)
+	}
+
+	if err == nil && line.IsDamaged {
+		return noteDamagedLine(writer, config, line)
+	}
+	return err
 }
 
 // addFirstLine adds a call. Only this line and a [store.Rewrite] are in the proof, so nothing else can change the
@@ -233,7 +250,10 @@ func addReport(call *wire.Call, line *store.LogLine) {
 
 // addRewrite makes a row describe the call that ran, and keeps the original command in its message.
 func addRewrite(call *wire.Call, ran *store.Rewrite) {
-	call.Message = "The input that ran differs from the one that the guard checked."
+	const differs = "The input that ran differs from the one that the guard checked."
+	if isReadAgain := strings.HasPrefix(call.Message, differs); !isReadAgain {
+		call.Message = differs
+	}
 	if call.Command != ran.Command {
 		call.Message += " The original was: " + call.Command
 	}

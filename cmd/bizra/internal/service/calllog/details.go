@@ -71,6 +71,7 @@ func (d *Details) AddRecord(l *Log) error {
 	}
 	d.home = l.Home
 	d.Record = found
+	d.Changed = d.Changed || found.IsDamaged
 	d.Lost = !waiting[d.ID] && found.Error == ""
 	d.Why = found.Why
 	d.Failure = found.Failure
