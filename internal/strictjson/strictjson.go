@@ -8,11 +8,10 @@ package strictjson
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // objectDepthMax is the nesting that [Object] accepts. It is the limit of encoding/json.

@@ -1,7 +1,7 @@
 // go-licenses is apart from the other tools, so that building a wheel does not depend on the linters.
 module github.com/bizra/bizra/scripts/licenses
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/google/go-licenses/v2
 

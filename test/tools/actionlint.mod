@@ -1,7 +1,7 @@
 // actionlint needs an older YAML library than the tools in go.mod, so it has its own requirements.
 module github.com/bizra/bizra/test/tools
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/rhysd/actionlint/cmd/actionlint
 

@@ -1,6 +1,6 @@
 module github.com/bizra/bizra/deploy/helm/check
 
-go 1.26.6
+go 1.27.0
 
 require (
 	github.com/compose-spec/compose-go/v2 v2.16.2
