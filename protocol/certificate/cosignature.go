@@ -2,12 +2,10 @@ package certificate
 
 import (
 	"bytes"
-	"crypto"
 	"crypto/ed25519"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -31,22 +29,11 @@ var ErrCosignature = errors.New("invalid cosignature")
 
 // CosignVerifier returns a verifier for a region's cosign key. The key's name is <federation>/<region>.
 func CosignVerifier(name string, key [32]byte) (*torchwood.CosignatureVerifier, error) {
-	// Get the verifier from a signer that has only the public key.
-	s, err := torchwood.NewCosignatureSigner(name, publicKeySigner(key))
+	v, err := torchwood.NewCosignatureVerifierFromKey(name, ed25519.PublicKey(key[:]))
 	if err != nil {
 		return nil, fmt.Errorf("cosign key of %q: %w", name, err)
 	}
-	return s.Verifier(), nil
-}
-
-// publicKeySigner is a [crypto.Signer] that has only a public key and cannot sign. torchwood needs a signer to compute
-// the key hash.
-type publicKeySigner [32]byte
-
-func (k publicKeySigner) Public() crypto.PublicKey { return ed25519.PublicKey(k[:]) }
-
-func (publicKeySigner) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error) {
-	return nil, errors.New("a public key can't sign")
+	return v, nil
 }
 
 // fixedTimeCosigner is a [note.Signer] that cosigns with a given timestamp. torchwood's own signer reads the clock.

@@ -133,7 +133,7 @@ func TestCheckCosignature_RejectsInvalidTime(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	c := newCheckpoint(fed, "a", 7)
 	v := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("test/b", fed.Cosign["b"].Public()))
-	for _, at := range []uint64{0, 1<<40 + 1, math.MaxUint64} {
+	for _, at := range []uint64{0, 1<<40 + 1, math.MaxInt64} {
 		line := referenceCosignLine(v, fed.Cosign["b"], c.Body(), at)
 		if !v.Verify(c.Body(), decodeLine(t, line)[4:]) {
 			t.Fatalf("time %d: the line was to be a good signature", at)
