@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"encoding/json"
 	"maps"
 	"regexp"
 	"slices"
@@ -147,7 +146,7 @@ func decodeEmbeddedJSON(key, text string) (value any) {
 		return "0"
 	})
 
-	_ = json.Unmarshal([]byte(text), &value) // it skips a number that is too large, and sets nothing after other errors
+	value, _ = DecodeJSON(text)
 	return value
 }
 

@@ -326,7 +326,7 @@ func TestAnalyze_YieldsBetweenOperands(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "671137c8fe180c92"}
+	golden := map[string]string{"1": "671137c8fe180c92", "2": "671137c8fe180c92"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()

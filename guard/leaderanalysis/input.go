@@ -2,7 +2,6 @@ package leaderanalysis
 
 import (
 	"crypto/sha256"
-	"encoding/json"
 
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
@@ -71,7 +70,7 @@ func (s *step) jsonOf(field pci.Value) (text string, arrived bool) {
 // non-object value becomes the argument "input".
 func Arguments(input pci.Value) map[string]any { return asArguments(decodeValue(input)) }
 
-// decodeValue returns what [json.Unmarshal] makes of a value, without parsing it again.
+// decodeValue returns what [encoding/json.Unmarshal] makes of a value, without parsing it again.
 func decodeValue(value pci.Value) any {
 	const usualFields = 8
 
@@ -103,8 +102,8 @@ func decodeValue(value pci.Value) any {
 // decodeArguments is [Arguments] for any text. One that is not JSON counts as a string.
 func decodeArguments(text string) map[string]any {
 	// A number that is too large is an error too, but everything else is decoded then.
-	var decoded any
-	if err := json.Unmarshal([]byte(text), &decoded); err != nil && decoded == nil {
+	decoded, err := guard.DecodeJSON(text)
+	if err != nil && decoded == nil {
 		decoded = text
 	}
 	return asArguments(decoded)

@@ -25,3 +25,16 @@ func FuzzArguments_MatchEncodingJSON(f *testing.F) {
 		}
 	})
 }
+
+func TestDecodeArguments_HugeNumberIsNotZero(t *testing.T) {
+	for text, want := range map[string]map[string]any{
+		`{"amount":1e999,"to":"\"1e999"}`: {"amount": nil, "to": `"1e999`},
+		`{"a":[-1E+999,0,1e-999,2.5]}`:    {"a": []any{nil, 0.0, 0.0, 2.5}},
+		`1e999`:                           {"input": "1e999"},
+		`{"a":1e999`:                      {"input": `{"a":1e999`},
+	} {
+		if got := decodeArguments(text); !reflect.DeepEqual(got, want) {
+			t.Errorf("the arguments of %s are %#v, want %#v", text, got, want)
+		}
+	}
+}

@@ -90,7 +90,7 @@ func maskInFull(text json.RawMessage, keepsIDs bool) json.RawMessage {
 		return nil
 	}
 
-	_ = json.Unmarshal(text, &rounded) // a number that is out of range becomes nil, and is restored like the others
+	_ = json.Unmarshal(text, &rounded) // a number that is out of range becomes 0, and is restored like the others
 	return homefile.Encode(restoreNumbers(secret.MaskValue(rounded), exact, false, keepsIDs))
 }
 
