@@ -121,6 +121,9 @@ func (s *Server) queryMemories(
 
 		logAttachmentAccess(r)
 		result, err := read(ctx, v.size, agent)
+		if errors.Is(err, memoryindex.ErrRestarted) {
+			result, err = read(ctx, v.size, agent) // this waits for the new index
+		}
 		switch {
 		case errors.Is(err, memoryindex.ErrNotFound):
 			err = failf(http.StatusNotFound, "Memory not found, or you do not have permission to read it.")
