@@ -46,7 +46,6 @@ type Memory struct {
 type Volume struct {
 	Invitation   string
 	Conversation string // of the unsent calls
-	Unsent       int
 }
 
 // ReadReports reads expected/reports.json.
