@@ -159,6 +159,7 @@ func expectFields(t *testing.T, gotText, wantText []byte) {
 		if line["request_state"] == string(outcome.RequestPending) {
 			delete(line, "request_state")
 			delete(line, "expires")
+			delete(line, "approve")
 		}
 
 		known := map[string]any{}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/test/kit/check"
@@ -36,6 +37,10 @@ func Extract(t testing.TB, path string) string {
 		}
 
 		check.NoError(t, root.MkdirAll(filepath.Dir(header.Name), 0o700))
+		if header.Typeflag == tar.TypeFifo { // programs wake a workstation's service through one
+			check.NoError(t, syscall.Mkfifo(filepath.Join(dir, filepath.Clean("/"+header.Name)), 0o600))
+			continue
+		}
 		check.NoError(t, root.WriteFile(header.Name, check.Must(io.ReadAll(archive)), 0o600))
 	}
 }
