@@ -29,8 +29,8 @@ TEST_ENV = $(if $(filter 1,$(BIZRA_E2E)),,GOGC=400)
 TEST_ALL ?= lint docs test-sdk $(addprefix check-,browser lake archive timed gates modules old-python mcp chart monitoring model twins inference processors faults drills upgrade race fuzz cover)
 # The other modules that `make lint` checks. The linter compiles their dependencies.
 LINT_MODULES ?= storage/lake test/bench deploy/monitoring test/e2e/services
-# `make check-upgrade` starts from the last release. Until there is one, it starts from the oldest commit with today's data formats.
-UPGRADE_FROM ?= 18691d623
+# `make check-upgrade` starts from the last release. This commit is 0.1.0.
+UPGRADE_FROM ?= ef5e90c38
 export TEST_TIMEOUT TEST_FLAGS UPGRADE_FROM
 # The benchmarks that `make bench` runs.
 WHAT ?= micro etcd

@@ -3,6 +3,7 @@ package node
 import (
 	"archive/tar"
 	"compress/gzip"
+	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -48,6 +49,19 @@ const (
 	keptManifestName = "kept.json"
 	keptAgentKeyName = "agent.key"
 )
+
+// An archive that is written again no longer shows what an earlier build wrote. Only add to this list.
+func TestUpgrade_KeptDataDirsAreUnchanged(t *testing.T) {
+	want := map[string]string{
+		"state-4.tar.gz": "0ca9faf0dab30fc57b628ab15cb02d4bf33a97431bfbf130317f22959a68c145",
+	}
+
+	got := map[string]string{}
+	for _, archive := range check.Must(filepath.Glob(filepath.Join(keptArchivesDir, "*.tar.gz"))) {
+		got[filepath.Base(archive)] = fmt.Sprintf("%x", sha256.Sum256(check.Must(os.ReadFile(archive))))
+	}
+	check.Equal(t, got, want)
+}
 
 // TestUpgrade_OpensKeptDataDirs opens data directories that earlier versions have left, checks them, and submits more
 // proofs. There must be one for the current state version. After a change of the version, create it with:

@@ -56,8 +56,9 @@ const (
 	DirSetAside      = "set-aside"          // stores that the node no longer follows
 )
 
-// FormatVersion identifies the formats of all files in a data directory. Raise it whenever the previous binary and this
-// one can no longer use each other's directories.
+// FormatVersion identifies the formats of all files in a data directory. Raise it when an earlier release can no longer
+// use a directory of this binary. Every release must open the directories of all earlier ones, so convert them too.
+// Release 0.1.0 has version 11.
 const FormatVersion = 11
 
 // Identity describes the node of a data directory.
@@ -242,16 +243,16 @@ func parseIdentity(data []byte) (id Identity, err error) {
 
 // checkFormat returns an error unless version is [FormatVersion].
 func checkFormat(dir string, version int) error {
-	if version == FormatVersion {
+	switch {
+	case version > FormatVersion:
+		return fmt.Errorf("%s has format %d, but this binary supports formats up to %d. Nothing was changed: "+
+			"upgrade bizra", dir, version, FormatVersion)
+	case version < FormatVersion:
+		return fmt.Errorf("%s has format %d, which is older than the first release. Nothing was changed: "+
+			"run the development build that wrote it", dir, version)
+	default:
 		return nil
 	}
-
-	advice := "upgrade bizra"
-	if version < FormatVersion {
-		advice = "run the version of bizra that wrote it"
-	}
-	return fmt.Errorf("%s has format %d, but this binary supports only format %d. Nothing was changed: %s",
-		dir, version, FormatVersion, advice)
 }
 
 // loadDocument reads the federation document, if there is one.

@@ -108,43 +108,17 @@ func TestOpen_RefusesOtherFormatUntouched(t *testing.T) {
 			t.Errorf("after %s, the directory contains %v, want only its two files", name, files)
 		}
 	}
-
-	if err := checkFormat("dir", FormatVersion-1); err == nil || !strings.Contains(err.Error(), "that wrote it") {
-		t.Errorf("an older format gets %v, want the advice to run the version that wrote it", err)
-	}
 }
 
-// UPGRADE_FROM is renewed when earlier data directories no longer work. If the version stayed, they would be opened,
-// changed and called damaged.
-func TestFormatVersion_RisesWithUpgradeFrom(t *testing.T) {
-	// Every value that UPGRADE_FROM has had, with the version of its data directories. Only append to this list.
-	history := []struct {
-		upgradeFrom string
-		version     int
-	}{
-		{"d316ccf5", 1},
-		{"601773cd7", 2},
-		{"5c20fda21", 3},
-		{"4a7e5a557", 4},
-		{"1ea365202", 5},
-		{"b7dd217e5", 6},
-		{"3575abfe1", 7},
-		{"e5267b3af", 8},
-		{"9ab245c28", 9},
-		{"9bdc25a8b", 10},
-		{"18691d623", 11},
+func TestCheckFormat_RefusesOnlyOlderFormatsThatNoReleaseWrote(t *testing.T) {
+	const firstReleased = 11
+	for version := firstReleased; version <= FormatVersion; version++ {
+		check.NoError(t, checkFormat("dir", version))
 	}
 
-	for i := 1; i < len(history); i++ {
-		if history[i].version <= history[i-1].version {
-			t.Errorf("UPGRADE_FROM was renewed to %s without a higher FormatVersion", history[i].upgradeFrom)
-		}
-	}
-
-	latest := history[len(history)-1]
-	makefile := string(check.Must(os.ReadFile("../../Makefile")))
-	if !strings.Contains(makefile, "\nUPGRADE_FROM ?= "+latest.upgradeFrom+"\n") || latest.version != FormatVersion {
-		t.Errorf("UPGRADE_FROM and FormatVersion are not %+v: change both, and append them to this test", latest)
+	err := checkFormat("dir", firstReleased-1)
+	if err == nil || !strings.Contains(err.Error(), "older than the first release") {
+		t.Errorf("format %d gets %v, want an error that says that no release wrote it", firstReleased-1, err)
 	}
 }
 
