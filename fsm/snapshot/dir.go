@@ -179,10 +179,15 @@ func isSnapshotDue(list []Info, certified *entry.UnsignedCheckpoint) bool {
 
 // Add copies a file into the directory as its latest snapshot. It returns [ErrInvalid] if the file fails [Check].
 func (d *Dir) Add(file io.Reader) (Info, error) {
-	added, err := d.writeAtomically(func(to io.Writer) error {
-		_, err := Check(io.TeeReader(file, to))
+	return d.AddVerified(file, func(file io.Reader) error {
+		_, err := Check(file)
 		return err
 	})
+}
+
+// AddVerified is [Dir.Add] with another check, which must read the whole file. If that fails, nothing changes.
+func (d *Dir) AddVerified(file io.Reader, verify func(io.Reader) error) (Info, error) {
+	added, err := d.writeAtomically(func(to io.Writer) error { return verify(io.TeeReader(file, to)) })
 	if err != nil {
 		return added, err
 	}

@@ -57,8 +57,8 @@ func (c *Contents) Err() error {
 		"and run the backup again with --all against a voter", audit.ErrInvalid, c)
 }
 
-// Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents
-// that the auditor has. It trusts the entries, which the audit checks.
+// Check checks the files that an audit can do without: the attachments, the snapshots, the list of certificates, and
+// the documents that the auditor has. It trusts the entries, which the audit checks.
 //
 // A concurrent run that erases an attachment looks like damage. Check therefore confirms a finding while it holds the
 // backup's lock, if it may take that. It never creates the lock's file, which must belong to the backup's owner.
@@ -101,10 +101,10 @@ func (d Dir) checkFiles(ctx context.Context) (*Contents, error) {
 	if err := d.checkCertificates(ctx, latest.Size); err != nil {
 		contents.Faults = append(contents.Faults, err.Error())
 	}
-	for _, path := range slices.Concat(d.damagedSnapshots(snapshotsName), d.damagedSnapshots(baseName)) {
-		contents.Faults = append(contents.Faults, path+" is damaged")
-	}
 	if err := d.checkStart(ctx, contents, latest, start); err != nil {
+		return nil, err
+	}
+	if err := d.checkSnapshots(ctx, contents); err != nil {
 		return nil, err
 	}
 
@@ -152,6 +152,20 @@ func (d Dir) checkFiles(ctx context.Context) (*Contents, error) {
 
 	d.checkAttachments(contents, latest.Size, signed, &inputs, erased.list)
 	return contents, nil
+}
+
+// checkSnapshots verifies the state in each snapshot. One that cannot be verified is a fault too.
+func (d Dir) checkSnapshots(ctx context.Context, contents *Contents) error {
+	for _, dir := range []string{snapshotsName, baseName} {
+		damaged, err := d.findDamagedSnapshots(ctx, dir)
+		if err != nil {
+			contents.Faults = append(contents.Faults, err.Error())
+		}
+		for _, path := range damaged {
+			contents.Faults = append(contents.Faults, path+" is damaged")
+		}
+	}
+	return context.Cause(ctx)
 }
 
 // checkStart checks the entries and hashes from before the base snapshot, which an audit need not read.

@@ -16,6 +16,7 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
@@ -230,7 +231,12 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 	err := r.copySnapshot(ctx)
 	if errors.Is(err, wire.ErrNotFound) { // the node has removed it, and says why
 		r.report.Damage = cmp.Or(r.report.Damage, "the backup lacks only the node's snapshot: "+err.Error())
-	} else if err != nil {
+		return nil
+	}
+	if errors.Is(err, snapshot.ErrInvalid) {
+		err = fmt.Errorf("%w. To replace it, run `bizra ledger audit --report` on the node", err)
+	}
+	if err != nil {
 		return fmt.Errorf("the backup has all entries, but not the node's snapshot: %w", err)
 	}
 	return nil

@@ -125,14 +125,17 @@ func (d Dir) Base(ctx context.Context) (*snapshot.Info, *federation.Document, er
 		return nil, nil, invalidf("the snapshot in %s is damaged or missing", d.path(baseName))
 	}
 
-	info := &list[0]
-	text, err := d.DocumentText(ctx, fmt.Sprintf("%x", info.DocumentDigest))
-	if err != nil || federation.DigestOf(text) != info.DocumentDigest {
-		return nil, nil, invalidf("%s is damaged or missing", d.path(documentsName, documentFile(info.DocumentDigest)))
-	}
+	doc, err := d.documentWithDigest(ctx, list[0].DocumentDigest)
+	return &list[0], doc, err
+}
 
-	doc, err := federation.Parse(text)
-	return info, doc, err
+// documentWithDigest returns a federation document. The error matches [audit.ErrInvalid] if it is damaged or missing.
+func (d Dir) documentWithDigest(ctx context.Context, digest [32]byte) (*federation.Document, error) {
+	text, err := d.DocumentText(ctx, fmt.Sprintf("%x", digest))
+	if err != nil || federation.DigestOf(text) != digest {
+		return nil, invalidf("%s is damaged or missing", d.path(documentsName, documentFile(digest)))
+	}
+	return federation.Parse(text)
 }
 
 // eachKeptEntry visits the entries before first that the base snapshot keeps, such as memories. It verifies nothing.
@@ -255,7 +258,7 @@ func (r *run) saveStart() error {
 }
 
 // copyBase gives a backup that lacks the first entries its base snapshot, and the documents from then on. It never
-// replaces a usable one, because only an audit can find out whether the node's has the certified state.
+// replaces a usable one, because a later one would leave fewer entries to replay.
 func (r *run) copyBase(ctx context.Context) error {
 	if r.start.First == 0 || !r.readsAll {
 		return nil
@@ -266,7 +269,7 @@ func (r *run) copyBase(ctx context.Context) error {
 		return err
 	}
 	for i := range list {
-		usable, err := r.isUsableBase(&list[i])
+		usable, err := r.isUsableBase(ctx, &list[i])
 		if err != nil {
 			return err
 		}
@@ -283,11 +286,9 @@ func (r *run) copyBase(ctx context.Context) error {
 		return r.Source.SnapshotPart(ctx, size, offset, r.Token)
 	}}
 
-	var header bytes.Buffer
-	if err := r.verifyBase(io.TeeReader(file, &header)); err != nil {
-		return err
-	}
-	added, err := r.Dir.BaseSnapshots().Add(io.MultiReader(&header, file))
+	added, err := r.Dir.BaseSnapshots().AddVerified(file, func(whole io.Reader) error {
+		return r.verifyBase(ctx, whole)
+	})
 	if err != nil {
 		return err
 	}
@@ -295,7 +296,7 @@ func (r *run) copyBase(ctx context.Context) error {
 }
 
 // isUsableBase reports whether the backup can be replayed from a snapshot that an earlier run has copied.
-func (r *run) isUsableBase(info *snapshot.Info) (_ bool, err error) {
+func (r *run) isUsableBase(ctx context.Context, info *snapshot.Info) (_ bool, err error) {
 	file, err := r.Dir.BaseSnapshots().Open(info.Size)
 	if err != nil {
 		return false, err
@@ -310,14 +311,15 @@ func (r *run) isUsableBase(info *snapshot.Info) (_ bool, err error) {
 		return false, err
 	}
 
-	// In a finished backup, it was verified before, and no response of this node may speak against it.
+	// In a finished backup, no response of this node may speak against it, so use only the backup's own files. If
+	// others of those are damaged, this run repairs them, and the next one can tell.
 	if r.was != nil {
-		return true, nil
+		return !errors.Is(r.Dir.verifySnapshot(ctx, file), snapshot.ErrInvalid), nil
 	}
 
 	// An unfinished run may have left the base of another ledger.
-	err = r.preferLocal(func() error { return r.verifyBase(io.NewSectionReader(file, 0, info.Bytes)) })
-	if errors.Is(err, audit.ErrInvalid) {
+	err = r.preferLocal(func() error { return r.verifyBase(ctx, io.NewSectionReader(file, 0, info.Bytes)) })
+	if errors.Is(err, audit.ErrInvalid) || errors.Is(err, snapshot.ErrInvalid) {
 		return false, nil
 	}
 	return err == nil, err
@@ -362,10 +364,11 @@ func (r *run) oldestSnapshot(ctx context.Context) (size int64, err error) {
 	return slices.Min(sizes), nil
 }
 
-// verifyBase reads the beginning of a snapshot, and checks that it belongs to the certified ledger. Its keys may be
+// verifyBase reads a snapshot, and checks that it has a certified state of the certified ledger. Its keys may be
 // retired by now, so what counts is that the certified tree begins with its entries.
-func (r *run) verifyBase(file io.Reader) error {
-	info, err := snapshot.ReadInfo(file)
+func (r *run) verifyBase(ctx context.Context, file io.Reader) error {
+	var header bytes.Buffer
+	info, err := snapshot.ReadInfo(io.TeeReader(file, &header))
 	if err != nil {
 		return err
 	}
@@ -381,7 +384,10 @@ func (r *run) verifyBase(file io.Reader) error {
 	if _, err := certificate.NewClient(doc).Verify(info.Certificate); err != nil {
 		return invalidf("the certificate of the node's snapshot: %w", err)
 	}
-	return r.tiles.CheckExtends(tlog.Tree{N: info.Size, Hash: info.Root})
+	if err := r.tiles.CheckExtends(tlog.Tree{N: info.Size, Hash: info.Root}); err != nil {
+		return err
+	}
+	return verifyState(ctx, doc, io.MultiReader(&header, file), r.readEntries)
 }
 
 // copyDocumentsSince copies the federation documents from a version to the certified one, and returns the first of

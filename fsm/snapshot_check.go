@@ -1,0 +1,58 @@
+package fsm
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// EntryFunc returns the verified ledger entry with an index.
+type EntryFunc func(index int64) ([]byte, error)
+
+// CheckSnapshot compares the records of a snapshot with its certificate, as an [Import] does, but needs no disk. It
+// returns the first entry that an import would need, or [ErrSnapshot]. The caller must have verified the certificate.
+// readEntry is called with ascending indexes.
+func CheckSnapshot(
+	ctx context.Context, cfg Config, certificate []byte, records iter.Seq2[SnapshotRecord, error], readEntry EntryFunc,
+) (first int64, err error) {
+	// Sessions are most of a snapshot, so keep only their hashes in memory.
+	hashed := func(yield func(SnapshotRecord, error) bool) {
+		for record, err := range records {
+			if len(record.Key) > 0 && record.Key[0] == keyRecord {
+				hash := sha256.Sum256(record.Value)
+				record.Value = hash[:]
+			}
+			if !yield(record, err) {
+				return
+			}
+		}
+	}
+
+	st := store.NewMemory(Series()...)
+	imp, err := BeginImport(ctx, st, cfg, certificate, 0, hashed)
+	if err != nil {
+		return 0, err
+	}
+
+	// The state hash covers only which entries are the latest of their sessions. Each of those has its record's hash.
+	err = st.Scan(tempRecordKey(0), []byte{keyImport, tempRecord + 1}, func(key, hash []byte) error {
+		index, _ := kv.ParseIndex(key[2:]) // the import has made the key
+		data, err := readEntry(index)
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+
+		e, err := entry.Parse(data)
+		if err == nil && e.Outcome.Record != hexOf(hash) {
+			err = fmt.Errorf("%w: its record of session %q differs from entry %d", ErrSnapshot, e.Outcome.Session, index)
+		}
+		return err
+	})
+	return imp.position.FirstEntry, err
+}
