@@ -66,8 +66,11 @@ func openRecovery(
 	if found, err := exists(raftDir); err != nil || !found {
 		return nil, errors.Join(err, fmt.Errorf("%w: %s: use a voter that still has its disk", errNoStore, dataDir))
 	}
-	if err := openSnapshots(store); err != nil {
-		return nil, err
+
+	// Without the snapshot's pointer, the log may lack the Raft configuration, so it counts as damaged too.
+	damage := openSnapshots(store)
+	if isSwapping, err := SwapUnfinished(dataDir); err != nil || isSwapping || (damage != nil && !IsDamaged(damage)) {
+		return nil, errors.Join(damage, err)
 	}
 
 	r = &Recovery{id: id, snapshots: store, raftDir: raftDir}
@@ -78,7 +81,10 @@ func openRecovery(
 		}
 	}()
 
-	if err = r.openIntactLog(); IsDamaged(err) {
+	if err = damage; err == nil {
+		err = r.openIntactLog()
+	}
+	if IsDamaged(err) {
 		r.Damage = err
 		err = r.openDamagedLog()
 	}
