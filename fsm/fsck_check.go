@@ -79,6 +79,7 @@ func (m *Machine) checkStore(ctx context.Context, view *View, progress Progress)
 		{"attestation records", m.checkAttestation},
 		{"documents", m.checkDocuments},
 		{"market", m.checkMarket},
+		{"other records", m.readAllRecords},
 	} {
 		progress(stage.name, 0, 1)
 		if err := stage.run(ctx, view); err != nil {
@@ -250,6 +251,12 @@ func checkStepIndex(ctx context.Context, v *View, er entryReader, remaining int6
 		err = fmt.Errorf("%w: %d session steps are missing from the index", ErrDiverged, remaining)
 	}
 	return err
+}
+
+// readAllRecords makes the store verify the checksums of the records that no other check reads, such as old
+// certificates.
+func (m *Machine) readAllRecords(ctx context.Context, v *View) error {
+	return v.snap.Scan(nil, nil, func(_, _ []byte) error { return errors.Join(ctx.Err(), m.cfg.Yield()) })
 }
 
 func (m *Machine) checkAttestation(ctx context.Context, v *View) error {

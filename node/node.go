@@ -173,6 +173,7 @@ func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
 
 	node.failures = failureHandler{
 		ctx: node.ctx, dataDir: dataDir, alone: cfg.Alone, log: node.log, voter: &node.voter, roster: node.roster,
+		archive: cfg.archiveDir(),
 		failed: make(chan struct{}),
 	}
 	node.keys = keyring{dataDir: dataDir, document: node.Document, voter: &node.voter}

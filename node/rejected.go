@@ -26,7 +26,8 @@ import (
 type failureHandler struct {
 	ctx     context.Context // ends when the node closes
 	dataDir *datadir.DataDir
-	alone   bool // see [Config.Alone]
+	alone   bool   // see [Config.Alone]
+	archive string // the directory, or ""
 	log     *slog.Logger
 	voter   *voter
 	roster  *voters.Roster
@@ -132,16 +133,22 @@ func (f *failureHandler) rejectDamaged(err error) error {
 
 // damageAdvice tells the operator how to replace a damaged data directory, depending on the node's role.
 func (f *failureHandler) damageAdvice() string {
-	recoverHere := "run `bizra region recover --data-dir " + format.Shell(f.dataDir.Dir) + "`"
+	// Only an archive tells the node where its backup is.
+	recoverHere := "run `bizra region recover --data-dir " + format.Shell(f.dataDir.Dir)
+	if f.archive != "" {
+		recoverHere += " --backup " + format.Shell(f.archive) + "`"
+	} else {
+		recoverHere += "`, and add `--backup DIR` if you have a backup"
+	}
 
 	switch {
 	case f.alone:
-		return "Keep a copy of the data directory, then recreate the region with `bizra down --purge` and `bizra up`"
+		return "To repair the ledger, " + recoverHere + ". That keeps the damaged files"
 	case !f.dataDir.Votes():
-		return "Rejoin the region with an empty data directory"
+		return "Move the data directory elsewhere, and rejoin the region with an empty one"
 	case len(f.roster.OtherVoters()) == 0:
-		return "This is the region's only voter. Keep a copy of the data directory, then " + recoverHere +
-			". If that fails, restore a backup"
+		return "This is the region's only voter. To repair it while it is stopped, " + recoverHere +
+			". That keeps the damaged files. Without a login, also add `--operator-key FILE`"
 	default:
 		return "Keep the data directory, and replace this voter with `bizra invite voter --replace " +
 			f.dataDir.Identity.Name + "`. If the region has no majority without it, " + recoverHere

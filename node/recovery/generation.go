@@ -45,18 +45,13 @@ func (r *Recovery) commit(ctx context.Context) error {
 		return r.finish(request)
 	}
 
-	next, err := r.nextGeneration()
-	if err != nil {
-		return err
-	}
-
 	// This needs the ledger as it was before the recovery entry.
 	if err := keepSnapshots(ctx, r.dataDir, r.machine); err != nil {
 		return err
 	}
 
 	entries := r.machine.Size()
-	applied, err := r.appendRecoveryEntry(next)
+	next, applied, err := r.beginGeneration()
 	if err != nil {
 		return err
 	}
@@ -73,6 +68,9 @@ func (r *Recovery) commit(ctx context.Context) error {
 	if err := r.eraseInBackup(ctx); err != nil {
 		return err
 	}
+	if err := r.keepDamagedFiles(); err != nil {
+		return err
+	}
 	if err := r.prepareAttachments(ctx, entries); err != nil {
 		return err
 	}
@@ -80,6 +78,22 @@ func (r *Recovery) commit(ctx context.Context) error {
 		return err
 	}
 	return r.finish(request)
+}
+
+// beginGeneration appends the recovery entry. It returns the index of its command, and the document that it has
+// adopted, if any. A workstation's region gets only an empty command, as the position of its new Raft snapshot.
+func (r *Recovery) beginGeneration() (next *federation.Document, applied uint64, err error) {
+	if r.cfg.Operator == nil {
+		empty := fsm.Command{Index: r.raft.Index, Term: r.raft.Term, Data: fsm.EncodeProofs(0, nil)}
+		_, err := r.machine.Apply([]fsm.Command{empty})
+		return nil, empty.Index, err
+	}
+
+	if next, err = r.nextGeneration(); err != nil {
+		return nil, 0, err
+	}
+	applied, err = r.appendRecoveryEntry(next)
+	return next, applied, err
 }
 
 // eraseInBackup applies the erasures that the report has announced.
@@ -214,9 +228,16 @@ func (r *Recovery) prepareAttachments(ctx context.Context, entries int64) error 
 		return err
 	}
 
-	backupDir := ""
+	sources := []string{""}
 	if r.cfg.Backup != "" {
-		backupDir = r.cfg.Backup.AttachmentDir()
+		sources[0] = r.cfg.Backup.AttachmentDir()
+	}
+	if r.Report.Loss != nil {
+		copies, err := r.dropAttachments()
+		if err != nil {
+			return err
+		}
+		sources = append(sources, copies)
 	}
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
@@ -232,8 +253,10 @@ func (r *Recovery) prepareAttachments(ctx context.Context, entries int64) error 
 			}
 			return err == nil && e.AdmitsAttachment(digest), err
 		}
-		if err := r.raft.PrepareAttachments(backupDir, entries, erasures, isSigned); err != nil {
-			return err
+		for _, source := range sources {
+			if err := r.raft.PrepareAttachments(source, entries, erasures, isSigned); err != nil {
+				return err
+			}
 		}
 
 		inputs, err := newStoppedNode(r.dataDir.Dir, v, nil).findAbsentInputs(ctx)

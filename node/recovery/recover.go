@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,8 +33,8 @@ import (
 // A recovery has these steps. Each is atomic or can be repeated, so after a crash the same command continues.
 //
 //  1. An empty directory becomes the data directory of a read replica, with the ledger of a backup.
-//  2. A working copy of the state gets the certified entries of other regions, and those of its own Raft log. The
-//     operator sees the [Report].
+//  2. A working copy of the state gets the certified entries of other regions, and those of its own Raft log. If the
+//     state is damaged, the copy is rebuilt first; see [rebuild]. The operator sees the [Report].
 //  3. The region's next keys are created, unless an earlier attempt has done that.
 //  4. The copy gets the entry region.recover, and replaces the state. From here on, the region is recovered.
 //  5. In a federation, the readmission request is saved for the node to send.
@@ -41,13 +42,14 @@ import (
 // Config says which data directory the region continues with.
 type Config struct {
 	DataDir string
-	// Backup has attachments for the survivor, and the ledger if DataDir has none. It may be "".
+	// Backup has attachments for the survivor, and the ledger if DataDir has none or a damaged one. It may be "".
 	Backup backup.Dir
 	// Trusted is the latest federation document that the operator has. It may be nil.
 	Trusted *federation.Document
 
 	// Operator is an operator's key or the recovery key. If the region needs several operators, the others are in
-	// Cosigners.
+	// Cosigners. It is nil for a workstation's own region, whose operator key may not exist. That region is only
+	// repaired, and keeps its generation, because nobody else holds its ledger.
 	Operator  pci.Signer
 	Cosigners []pci.Signer
 
@@ -92,6 +94,9 @@ type Recovery struct {
 	closers closers.List
 	host    host.Host // while the region's nodes are asked
 
+	stateDir string   // the survivor's store
+	rebuild  *rebuild // nil unless that is damaged
+
 	// The working copy; both are nil while it is closed.
 	store   store.Store
 	machine *fsm.Machine
@@ -116,7 +121,8 @@ type Report struct {
 	// Intact is true if the survivor is the region's only voter, and nothing shows that it needs a recovery.
 	Intact bool `json:"intact,omitempty"`
 
-	// Generation is the next generation. It is 0 if the other regions must approve the region's new keys first.
+	// Generation is the next generation. It is 0 if the other regions must approve the region's new keys first, and on
+	// a workstation.
 	Generation int64 `json:"generation,omitempty"`
 	// LostDocument is the version of the trusted federation document, if the ledger ends before it.
 	LostDocument int64 `json:"lost_document,omitempty"`
@@ -131,6 +137,12 @@ type Report struct {
 	UnreadLogEntries uint64 `json:"unread_log_entries,omitempty"`
 	// AttachmentDamage says which of the survivor's attachment files is damaged, if one is.
 	AttachmentDamage string `json:"attachment_damage,omitempty"`
+	// StateDamage says how the survivor's state is damaged, if it is. The state is then rebuilt.
+	StateDamage string `json:"state_damage,omitempty"`
+	// Loss names the entries that are lost to that damage, if any are.
+	Loss *Loss `json:"loss,omitempty"`
+	// DamagedFiles is the directory in which [Recovery.Commit] has kept the files that it replaced because of damage.
+	DamagedFiles string `json:"damaged_files,omitempty"`
 
 	// BackupErasures counts the attested erasures after the backup. [Recovery.Commit] applies them to it.
 	BackupErasures int `json:"backup_erasures,omitempty"`
@@ -151,6 +163,12 @@ type Report struct {
 	// Readmission is the next federation document as this region expects it. [Recovery.Commit] sets it, unless the
 	// region is alone.
 	Readmission *federation.Document `json:"-"`
+}
+
+// Loss is the end of the survivor's ledger, from a damaged entry that no other source has.
+type Loss struct {
+	First   int64 `json:"first_entry"`
+	Entries int64 `json:"entries"` // 0 if the damage hides their number
 }
 
 // Open restores the backup if the data directory has no ledger, adds the entries that it lacks to a copy of the state,
@@ -255,18 +273,22 @@ func (r *Recovery) prepareWorkingCopy(ctx context.Context) error {
 	if r.dataDir.Document == nil {
 		return fmt.Errorf("%s has no ledger: its node never connected to the region", r.dataDir.Dir)
 	}
-	if err := r.copyState(); err != nil {
+	if err := r.copyState(ctx); err != nil {
 		return err
 	}
 
 	// Only an entry that a majority has is committed, so the log of one voter among several has the lowest precedence.
-	if r.raft.Alone {
+	if r.raft.Alone || r.cfg.Operator == nil {
 		if err := r.replayLog(); err != nil {
 			return err
 		}
 	}
 	if err := r.assessDisk(); err != nil {
 		return err
+	}
+
+	if r.cfg.Operator == nil {
+		return errors.Join(r.checkWorkstation(ctx), r.checkSurvivor(), r.updateReport())
 	}
 
 	if !r.Report.Resumed {
@@ -277,21 +299,59 @@ func (r *Recovery) prepareWorkingCopy(ctx context.Context) error {
 	return errors.Join(r.checkSurvivor(), r.checkEntryTimes(), r.checkSigners(), r.updateReport())
 }
 
-func (r *Recovery) copyState() (err error) {
+// checkWorkstation refuses to repair a region without an operator if any other node could hold its ledger.
+func (r *Recovery) checkWorkstation(ctx context.Context) error {
+	standing, err := r.readSurvivorState()
+	if err != nil {
+		return err
+	}
+	if len(r.machine.ActiveDocument().Regions) > 1 || len(standing.voters) > 1 || standing.self == nil {
+		return errors.New("this is not a workstation's own region: specify --operator-key")
+	}
+
+	r.Report.Resumed = false
+	r.Report.Intact = r.canStart(standing)
+	return errors.Join(r.checkLoss(), r.checkBackup(ctx))
+}
+
+func (r *Recovery) checkLoss() error {
+	if r.rebuild == nil {
+		return nil
+	}
+	return r.rebuild.reportLoss()
+}
+
+// copyState opens the survivor's Raft store and the working copy.
+func (r *Recovery) copyState(ctx context.Context) (err error) {
+	// Opening a damaged store for writing could change it, so the state is copied only after it was checked.
+	locate := func(from, _ string) error {
+		r.stateDir = from
+		return nil
+	}
+
 	id := raft.ServerID(p2p.PeerID(r.dataDir.NodeKey.Public()).String())
 	if r.dataDir.Votes() {
-		r.raft, err = region.OpenRecovery(r.dataDir.Dir, id, r.copyStore, r.cfg.Log)
+		r.raft, err = region.OpenRecovery(r.dataDir.Dir, id, locate, r.cfg.Log)
 	} else {
 		followed := r.dataDir.Path(datadir.DirFollow)
-		r.raft, err = region.OpenReadReplicaRecovery(r.dataDir.Dir, followed, id, r.copyStore, r.cfg.Log)
+		r.raft, err = region.OpenReadReplicaRecovery(r.dataDir.Dir, followed, id, locate, r.cfg.Log)
 	}
 	if err != nil {
 		return err
 	}
-
 	r.closers.Add(r.raft.Close)
 	r.closers.Add(r.closeCopy)
-	if err := r.openCopy(); err != nil {
+
+	if err = r.checkSurvivorStore(ctx); isStoreDamage(err) {
+		r.Report.StateDamage, _, _ = strings.Cut(err.Error(), "\n") // closing the store repeats the error
+		r.rebuild = &rebuild{Recovery: r, damage: err}
+		err = r.rebuild.rebuildState(ctx)
+	} else if err == nil {
+		if err = r.copyStore(r.stateDir, r.raft.Dir); err == nil {
+			err = r.openCopy(nil)
+		}
+	}
+	if err != nil {
 		return err
 	}
 
@@ -311,14 +371,17 @@ func (r *Recovery) stateConfig() fsm.Config {
 	return fsm.Config{Region: r.dataDir.Identity.Region, Own: r.dataDir.Document}
 }
 
-func (r *Recovery) openCopy() error {
+// openCopy opens the working copy. findDocument is [fsm.Config.Document], and may be nil.
+func (r *Recovery) openCopy(findDocument func(digest [32]byte) ([]byte, bool)) error {
 	st, err := r.cfg.Env.OpenStore(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.cfg.Log})
 	if err != nil {
 		return err
 	}
 
+	cfg := r.stateConfig()
+	cfg.Document = findDocument
 	r.store = st
-	r.machine, err = fsm.Open(st, r.stateConfig())
+	r.machine, err = fsm.Open(st, cfg)
 	return err
 }
 
@@ -356,7 +419,7 @@ func (r *Recovery) assessDisk() error {
 
 	_, statErr := os.Stat(r.dataDir.Path(datadir.FileLost))
 	hasLostEntries := statErr == nil
-	isDamaged := r.raft.Damage != nil || r.raft.AttachmentDamage != nil
+	isDamaged := r.raft.Damage != nil || r.raft.AttachmentDamage != nil || r.rebuild != nil
 	r.stale = datadir.Rejection(r.dataDir.Dir) != nil || hasLostEntries || isDamaged
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
@@ -416,7 +479,7 @@ func (r *Recovery) collectEntries(ctx context.Context) (err error) {
 	isOlderCopy := r.kept > own || r.Report.Mirrors.Attested > own || r.Report.Mirrors.Forked
 	r.Report.Intact = r.raft.Alone && r.canStart(standing) && !isOlderCopy
 
-	if err := errors.Join(r.checkBackup(ctx), r.checkTrusted(), r.checkLostCertificate()); err != nil {
+	if err := errors.Join(r.checkLoss(), r.checkBackup(ctx), r.checkTrusted(), r.checkLostCertificate()); err != nil {
 		return err
 	}
 
@@ -473,7 +536,7 @@ func (r *Recovery) collectFromMirrors(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	return r.openCopy()
+	return r.openCopy(nil)
 }
 
 // checkBackup refuses a backup of another ledger, or with entries that the region would lose. It reports what
@@ -597,7 +660,7 @@ func (r *Recovery) updateReport() error {
 	report.Regions = len(doc.Regions)
 	report.Entries = r.machine.Size()
 
-	if len(doc.Regions) == 1 {
+	if len(doc.Regions) == 1 && r.cfg.Operator != nil {
 		report.Generation = doc.Version + 1
 		if report.Resumed {
 			report.Generation = doc.Regions[0].Generation

@@ -41,9 +41,8 @@ func Load[T any](from store.Getter, key []byte, into *T) (found bool, err error)
 	}
 
 	if err := Unmarshal(value, into); err != nil {
-		return false, fmt.Errorf("state %q has an unsupported format: use the version of bizra that wrote it, "+
-			"or recreate the region (on a workstation, run `bizra down --purge` and `bizra up`): %w",
-			key, err)
+		return false, fmt.Errorf("state %q has an unsupported format: keep the data directory, and use the "+
+			"version of bizra that wrote it: %w", key, err)
 	}
 	return true, nil
 }

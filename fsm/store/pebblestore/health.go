@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"strings"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -51,16 +51,13 @@ func (h *healthMonitor) failDamaged(format string, args ...any) error {
 // failed.
 func IsDamaged(err error) bool { return errors.Is(err, ErrDamaged) || pebble.IsCorruptionError(err) }
 
-// markTableDamage wraps an error of pebble.Open in [ErrDamaged] if a table has the wrong size, or if a table, the
-// manifest or a marker is missing. Pebble does not count those as corruption, and only its messages identify a table.
+// markTableDamage wraps an error of pebble.Open in [ErrDamaged], unless a system call has failed on a file that exists.
+// Pebble does not count a table of the wrong size, a missing file or a garbled options file as corruption.
 func markTableDamage(err error) error {
-	text := err.Error()
-	isMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) ||
-		strings.Contains(text, "unknown to the objstorage provider")
-	if isMissing || strings.Contains(text, "object size mismatch") {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	if _, isSystemError := errors.AsType[syscall.Errno](err); isSystemError && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	return err
+	return fmt.Errorf("%w: %w", ErrDamaged, err)
 }
 
 // eventListener returns a Pebble listener that fails the store on background errors and corruption, and logs warnings

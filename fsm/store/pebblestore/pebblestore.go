@@ -202,6 +202,7 @@ type Store struct {
 	extents        atomic.Pointer[extents] // after the last commit
 	commitMu       sync.Mutex              // serializes commits; held until a commit is written, even in the background
 	unflushedBytes int64                   // guarded by commitMu; bytes appended since Commit last started a flush
+	uncounted      []string                // guarded by commitMu; segment files that the first commit removes
 	// flushDone is guarded by commitMu; closed at the end of that flush; nil before the first one.
 	flushDone  <-chan struct{}
 	flushTimer *time.Timer // guarded by commitMu; starts the next flush; nil if there is nothing to flush
@@ -312,9 +313,12 @@ func (s *Store) loadSeries() error {
 		return err
 	}
 
-	// New segments may get different boundaries than those left by a crash, and segments must not overlap.
+	// Pebble takes a damaged manifest for one that a crash has torn, and opens an older state. The segments beyond that
+	// state may then have the only copy of its records, so they stay until the caller accepts the state by a commit.
 	for _, path := range leftovers {
-		if err := removeIfExists(s.fs, path); err != nil {
+		if s.series.isBeyondEnd(path) {
+			s.uncounted = append(s.uncounted, path)
+		} else if err := removeIfExists(s.fs, path); err != nil {
 			return err
 		}
 	}
@@ -442,6 +446,13 @@ func (s *Store) Commit(writes []store.Write) error {
 // batch does. spans are the ranges of the series after the commit. It does not sync, but schedules or starts a flush.
 // Any error fails the store. The caller must hold commitMu.
 func (s *Store) writeCommit(spans []store.Span, writes []store.Write) error {
+	// New segments may get different boundaries than those left by a crash, and segments must not overlap.
+	for ; len(s.uncounted) > 0; s.uncounted = s.uncounted[1:] {
+		if err := removeIfExists(s.fs, s.uncounted[0]); err != nil {
+			return s.failOnError("removing a segment", err)
+		}
+	}
+
 	before := *s.extents.Load()
 	after, appended, err := s.series.appendWrites(before, spans, writes)
 	if err != nil {

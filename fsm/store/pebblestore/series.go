@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -304,6 +305,18 @@ func (set *seriesSet) loadSegments(list extents) (leftovers []string, err error)
 		leftovers = append(leftovers, more...)
 	}
 	return leftovers, nil
+}
+
+// isBeyondEnd reports whether path is a segment file that begins at or after the end of its append-only file.
+func (set *seriesSet) isBeyondEnd(path string) bool {
+	for _, s := range set.series {
+		for _, file := range s.files() {
+			if seg, ok := parseSegment(strings.TrimPrefix(path, file.pathPrefix)); ok {
+				return seg.start >= file.length.Load()
+			}
+		}
+	}
+	return false
 }
 
 // fileLengths returns the current length of each append-only file, in the order that [seriesSet.checkpoint] expects.

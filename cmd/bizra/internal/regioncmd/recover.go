@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
@@ -60,6 +62,10 @@ loss.
 --data-dir must be the data directory of a stopped voter or read replica. With --backup, it can be
 an empty directory.
 
+If the ledger in that directory is damaged, it is rebuilt from the backup and from the node's own
+later entries. The damaged files are kept in a subdirectory. A workstation's own region is repaired
+in the same way, but needs no key and keeps its generation.
+
 The command uses only that directory, the backup, and attested entries from another region, once an
 operator there approves. It names surviving nodes that have more entries, shows what would be lost,
 and prompts for confirmation. If it is interrupted, run it again.
@@ -77,7 +83,7 @@ have reapplied any lost revocations and erasures, and you have run "bizra region
 	flags.StringVar(&opts.dataDir, "data-dir", "", "data directory of a surviving node, or a new directory with "+
 		"--backup (default: that of \"bizra node\" or the packaged service)")
 	flags.StringVar(&opts.backup, "backup", "", "backup `directory` from which to restore attachments and, "+
-		"if it is missing, the ledger")
+		"if it is missing or damaged, the ledger")
 	flags.StringVar(&opts.federation, "federation", "",
 		"`file` containing the latest federation document you trust (default: from your login)")
 	flags.StringVar(&opts.OperatorKey, "operator-key", "",
@@ -168,6 +174,15 @@ func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgres
 		},
 	}
 
+	if opts.backup != "" {
+		if _, err := cfg.Backup.Federation(cmd.Context()); err != nil {
+			return cfg, err
+		}
+	}
+	if opts.isWorkstation() {
+		return cfg, nil
+	}
+
 	if cfg.Trusted, err = trust.Document(cmd, opts.federation); err != nil {
 		return cfg, err
 	}
@@ -185,12 +200,17 @@ func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgres
 	cfg.Cosigners = cosigners
 
 	if opts.backup != "" {
-		if _, err := cfg.Backup.Federation(cmd.Context()); err != nil {
-			return cfg, err
-		}
 		trust.NoteBackup(cmd, cfg.Backup)
 	}
 	return cfg, nil
+}
+
+// isWorkstation reports whether the data directory is that of this workstation's own region, and no key was given.
+func (opts *recoverOptions) isWorkstation() bool {
+	home, err1 := homedir.Find()
+	own, err2 := os.Stat(home.Path(homedir.Region, datadir.FileNode))
+	given, err3 := os.Stat(filepath.Join(opts.dataDir, datadir.FileNode))
+	return errors.Join(err1, err2, err3) == nil && os.SameFile(own, given) && opts.OperatorKey == ""
 }
 
 // stepProgress shows one progress bar for each step.
@@ -273,7 +293,9 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 
 	fmt.Fprintf(w, "may be lost\tanything the region acknowledged after %s, including revocations and erasures\n",
 		r.ClockTime)
-	fmt.Fprintln(w, "closes\tall invitations that are not reusable")
+	if r.Generation > 0 || r.Regions > 1 {
+		fmt.Fprintln(w, "closes\tall invitations that are not reusable")
+	}
 	return w.Flush()
 }
 
@@ -288,6 +310,10 @@ func (opts *recoverOptions) listWarnings(report *recovery.Report) (warnings []st
 			warnings = append(warnings, fmt.Sprintf("%s reports a longer ledger, whose additional entries will be "+
 				"lost. If you trust that node, stop it and recover there instead.", terminal.Escape(node.Name)))
 		}
+	}
+	if report.Loss != nil {
+		warnings = append(warnings, describeLoss(report.Loss)+" will be LOST, because the first is damaged, and "+
+			"neither the backup nor the Raft log has it. If you have a later backup or another node, use that instead.")
 	}
 	if report.LogDamage != "" {
 		warnings = append(warnings, "this voter's Raft log is damaged ("+report.LogDamage+"). If another voter has an "+
@@ -331,6 +357,14 @@ func (opts *recoverOptions) listWarnings(report *recovery.Report) (warnings []st
 	return warnings
 }
 
+// describeLoss names the entries that a damaged ledger has lost.
+func describeLoss(loss *recovery.Loss) string {
+	if loss.Entries == 0 {
+		return fmt.Sprintf("any entries from %d on", loss.First)
+	}
+	return fmt.Sprintf("%s (%d to %d)", describe.Entries(loss.Entries), loss.First, loss.First+loss.Entries-1)
+}
+
 // recovered is the output of `bizra region recover --json`.
 type recovered struct {
 	*recovery.Report
@@ -343,12 +377,21 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 	generation := fmt.Sprintf(" as generation %d", report.Generation)
 	if report.Readmission != nil {
 		result.Fingerprint = setup.Fingerprint(report.Readmission.Readmitted())
+	}
+	if report.Generation == 0 {
 		generation = ""
 	}
 
 	return cli.Show(cmd, result, func(w io.Writer) {
 		fmt.Fprintf(w, "Recovered region %s%s with %s; its only voter is %s.\n",
 			report.Region, generation, describe.Entries(report.Entries), report.Survivor)
+		if report.Loss != nil {
+			fmt.Fprintf(w, "Lost to the damage: %s.\n", describeLoss(report.Loss))
+		}
+		if report.DamagedFiles != "" {
+			fmt.Fprintf(w, "The damaged files are kept in %s, which erasure and retention do not cover.\n",
+				report.DamagedFiles)
+		}
 		if report.First > 0 {
 			fmt.Fprintf(w, "Keep the backup: it has the only copy of the entries before %d.\n", report.First)
 		}
@@ -357,6 +400,10 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		}
 		if report.EraseError != "" {
 			fmt.Fprintf(w, "The backup still contains attachments that were later erased: %s.\n", report.EraseError)
+		}
+		if opts.isWorkstation() {
+			fmt.Fprintf(w, "\nStart the service:  %s\n", format.Command("bizra up"))
+			return
 		}
 
 		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n",
