@@ -29,7 +29,7 @@ func (r *Region) suspectState(err error) {
 	}
 }
 
-// knownStateDamage returns the damage that [Region.verifyOwnState] has found, or "".
+// knownStateDamage returns the damage that [Region.RecordStateDamage] has recorded, or "".
 func (r *Region) knownStateDamage() string {
 	if damage := r.stateDamage.Load(); damage != nil {
 		return *damage
@@ -67,12 +67,19 @@ func (r *Region) verifyOwnState(dir string) error {
 	}
 
 	if damage != nil {
-		text, _, _ := strings.Cut(damage.Error(), "\n") // closing the copy repeats the error
-		text = strings.ReplaceAll(text, dir, r.snapshots.stateDir)
-		r.stateDamage.Store(&text)
-		r.cfg.Logger.Error("this voter's state is damaged; run `bizra status` to see what to do", "error", text)
+		r.RecordStateDamage(dir, damage)
 	}
 	return os.RemoveAll(dir)
+}
+
+// RecordStateDamage records the damage that was found in a copy of the state in dir, and returns its description. From
+// then on, the voter reports it in its status, and sends its state to no other voter.
+func (r *Region) RecordStateDamage(dir string, damage error) string {
+	text, _, _ := strings.Cut(damage.Error(), "\n") // closing the copy repeats the error
+	text = strings.ReplaceAll(text, dir, r.snapshots.stateDir)
+	r.stateDamage.Store(&text)
+	r.cfg.Logger.Error("this voter's state is damaged; run `bizra status` to see what to do", "error", text)
+	return text
 }
 
 func isLostFile(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) }

@@ -32,16 +32,26 @@ func (d *diagnosis) checkAttachments() {
 	}
 }
 
-// checkStates finds the voters that have found their state damaged while sending it to another voter.
+// checkStates finds the voters that have found their state damaged, in a check or while sending it to another voter.
 func (d *diagnosis) checkStates() {
+	hasIntactVoter := slices.ContainsFunc(d.Voters, func(v wire.VoterStatus) bool {
+		return v.Suffrage == wire.RoleVoter && v.StateDamage == ""
+	})
+
 	for _, v := range d.Voters {
 		if v.StateDamage == "" {
 			continue
 		}
 
+		advice := "Wait until the other voters are up to date, and then replace it with " +
+			"`bizra invite voter --replace " + v.Name + "`."
+		if !hasIntactVoter {
+			advice = "No voter is intact. Stop the region, and repair one voter with " +
+				"`bizra region recover --data-dir DIR --backup BACKUP` on its server."
+		}
+
 		d.add("state-damaged", wire.SeverityFault, "The ledger on "+v.Name+" is damaged",
 			format.Capitalize(v.StateDamage)+". It still votes, but it stops if a client reads the damaged part.",
-			"Don't audit it. Wait until the other voters are up to date, and then replace it with "+
-				"`bizra invite voter --replace "+v.Name+"`. If no voter is intact, restore a backup.")
+			advice)
 	}
 }
