@@ -45,8 +45,8 @@ func (n *Node) checkRemoval() time.Duration {
 	}
 
 	if raft == nil {
-		n.failures.failUnlessClosing(fmt.Errorf("%w: its access was revoked. Delete %s. To replace the node, "+
-			"run `bizra invite read-replica`", ErrRemoved, n.dataDir.Dir))
+		n.failures.failUnlessClosing(fmt.Errorf("%w: its access was revoked. Move %s elsewhere. To replace the "+
+			"node, run `bizra invite read-replica`", ErrRemoved, n.dataDir.Dir))
 	} else if periodic.Sleep(n.ctx, removedVoterLinger) == nil {
 		n.failures.failUnlessClosing(fmt.Errorf("%w: most voters report that it is no longer one of them. If "+
 			"`bizra status` on them confirms that, destroy its disk, because %s contains the region's keys",

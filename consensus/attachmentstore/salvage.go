@@ -63,7 +63,7 @@ func (s *Store) Salvage(isSigned SignedFunc) (removed []string, err error) {
 func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) error {
 	content, err := os.ReadFile(s.path(seg))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: replace the file with a copy that skips bad sectors, or delete it", err)
+		return fmt.Errorf("%w: replace the file with a copy that skips bad sectors, or move it elsewhere", err)
 	}
 
 	intact, err := salvageRecords(content, isSigned)

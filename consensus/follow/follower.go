@@ -444,6 +444,6 @@ func (f *Follower) handleOwnClaim(fault *peerFault) error {
 		ErrDiverged, agreeing, len(voters), f.pos.size, f.pos.checkpoints, fault.err)
 	f.setStatus(func(s *FollowerStatus) { s.Diverged = err.Error() })
 	f.cfg.Logger.Error("stopped following because the replica has diverged; no data was removed. "+
-		"Restart it with an empty data directory", "error", err)
+		"Move its data directory elsewhere, and restart it with an empty one", "error", err)
 	return err
 }

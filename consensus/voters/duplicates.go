@@ -279,8 +279,9 @@ func (d *DuplicateDetector) handleQuery(from peer.ID, request *statusRequest) *p
 
 	// Both duplicates have the same peer ID, so the start time says which one must stop. Only a voter may stop a node.
 	if stop != nil && stop.StartedNanos == self.StartedNanos && d.Access.Role(from) == p2p.Voter {
-		d.Stop(fmt.Errorf("%w, at %.256q, and it started first. If this data directory is a copy, delete it. If "+
-			"it is the original, stop the other process, delete that process's data directory, and restart this node",
+		d.Stop(fmt.Errorf("%w, at %.256q, and it started first. If this data directory is a copy, move it "+
+			"elsewhere. If it is the original, stop the other process, move that process's data directory elsewhere, "+
+			"and restart this node",
 			ErrDuplicateKey, stop.EarlierAddress))
 	}
 	if conns := d.Host.Network().ConnsToPeer(from); len(conns) > 0 {

@@ -47,7 +47,7 @@ func InDefaultDataDir(ctx context.Context, root string, cfg JoinConfig, use func
 	}
 
 	return fmt.Errorf("all %d data directories in %s are in use or belong to other regions: "+
-		"stop a node, delete a directory, or specify a new one with --data-dir", localDirsMax, root)
+		"stop a node, move a directory elsewhere, or specify a new one with --data-dir", localDirsMax, root)
 }
 
 // isOfAnotherRegion reports whether the node at the addresses is of another region than a data directory. It returns

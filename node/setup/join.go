@@ -157,8 +157,8 @@ func (a *applicant) checkFederation(ctx context.Context) error {
 
 	// A holder of an invitation joins again after its lease has ended.
 	if err == nil && joined.Refusal != "" && a.Invitation == nil {
-		a.Log.Warn("the region rejected this node; to join with a new key, stop the node and delete its data directory",
-			"reason", joined.Refusal, "data_dir", a.dataDir.Dir)
+		a.Log.Warn("the region rejected this node; to join with a new key, stop the node and move its data "+
+			"directory elsewhere", "reason", joined.Refusal, "data_dir", a.dataDir.Dir)
 	}
 	return nil
 }

@@ -185,7 +185,7 @@ func (s *server) loadRecord() error {
 		return nil
 	case s.record.Claim != nil:
 		return usage.Errorf("%s contains keys for %s, which was started with a different --init or --join: "+
-			"rerun the original command, or delete the directory to start over", s.Dir, s.record.Name)
+			"rerun the original command, or move the directory elsewhere", s.Dir, s.record.Name)
 	default:
 		// A node key may have survived a wipe, and its old region would still take this server for a voter.
 		s.record = wanted
@@ -352,7 +352,8 @@ func (s *server) offerInvitation(now *bootstrapRecord) error {
 }
 
 const usedAdvice = "this login code has already been used. If that was not you or a colleague, stop the server, " +
-	"delete its data directory, and restart it. Otherwise, ask for an invitation code from `bizra invite operator`"
+	"move its data directory elsewhere, and restart it. Otherwise, ask for an invitation code from " +
+	"`bizra invite operator`"
 
 func refuse(format string, args ...any) error {
 	return &p2p.RemoteError{Code: faultRefused, Detail: fmt.Sprintf(format, args...)}

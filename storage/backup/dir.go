@@ -84,8 +84,8 @@ func (d Dir) latestCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, erro
 
 	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w: delete it and run the backup again. If the region is lost, "+
-			"see \"A backup is damaged\" in docs/cluster/backup.md",
+		return nil, fmt.Errorf("%s is damaged: %w: move it out of the backup, and run the backup again. If the "+
+			"region is lost, see \"A backup is damaged\" in docs/cluster/backup.md",
 			d.path(checkpointName), err)
 	}
 	return c, nil
@@ -100,7 +100,8 @@ func (d Dir) checkOwnCertificate(ctx context.Context) error {
 	}
 
 	if _, err := certificate.NewClient(doc).Verify(note); err != nil {
-		return fmt.Errorf("%s %w (%w): delete it and run the backup again", d.path(checkpointName), ErrDamaged, err)
+		return fmt.Errorf("%s %w (%w): move it out of the backup, and run the backup again",
+			d.path(checkpointName), ErrDamaged, err)
 	}
 	return nil
 }

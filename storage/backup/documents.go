@@ -70,8 +70,8 @@ func (r *run) trustedDocuments(claimed *checkpoint.Checkpoint) (anchors []*feder
 	text, err := r.documents.text(digest)
 	if r.was != nil && errors.Is(err, wire.ErrNotFound) {
 		return nil, fmt.Errorf("%s %w, or belongs to another ledger: neither the backup nor the node has its "+
-			"federation document %x. If this is the right node, delete the file and run the backup again",
-			r.Dir.path(checkpointName), ErrDamaged, digest)
+			"federation document %x. If this is the right node, move the file out of the backup, and run the "+
+			"backup again", r.Dir.path(checkpointName), ErrDamaged, digest)
 	}
 	if err != nil {
 		return nil, err

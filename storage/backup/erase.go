@@ -76,7 +76,8 @@ func (d Dir) erasuresAfter(v *fsm.View, point *checkpoint.Checkpoint) ([]entry.E
 	case err == nil:
 		return later, nil
 	case errors.Is(err, merkle.ErrPruned):
-		return nil, fmt.Errorf("%w. Delete %s once a new backup is complete", ErrUnproven, d.AttachmentDir())
+		return nil, fmt.Errorf("%w. %s may have erased texts, and the only copy of pruned ones: delete it only once a "+
+			"new backup has all that you need", ErrUnproven, d.AttachmentDir())
 	case fsm.IsUnproven(err):
 		return nil, fmt.Errorf("the backup contains a different ledger (%s)", point.OriginLine)
 	default:

@@ -232,7 +232,7 @@ func (d *diagnosis) checkTwins() {
 		d.add("duplicate-node", wire.SeverityFault, "Two processes are using the key of "+t.Name+where,
 			"One of them is running from a copy of the data directory. The voters tell the second process to stop "+
 				"because it started later.",
-			"Stop the copy and delete its data directory. If no one made a copy, the key has been stolen: "+
+			"Stop the copy and move its data directory elsewhere. If no one made a copy, the key has been stolen: "+
 				"replace the voter or revoke the read replica.")
 	}
 }

@@ -134,7 +134,8 @@ func (s *Setup) bootstrap(ctx context.Context) (*login.Context, error) {
 	own, err := bootstrapper.Login(ctx)
 	if errors.Is(err, setup.ErrKnown) {
 		return nil, fmt.Errorf("%w: %s lost its volume or was rejected during bootstrap: "+
-			"uninstall the release, delete its Secrets and volumes, and reinstall it", errFinal, s.podName(0))
+			"if the region has any records, recover it. Otherwise, uninstall the release, delete its Secrets and "+
+			"volumes, and reinstall it", errFinal, s.podName(0))
 	}
 	if err != nil {
 		return nil, err

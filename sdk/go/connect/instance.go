@@ -87,7 +87,7 @@ func NewInstanceDir(codeOrFile string) (_ *InstanceDir, err error) {
 
 	// Every user can create files in the temporary directory, and could put a key or weaker rules there.
 	if configured == "" && !isPrivateDir(dir.Path) {
-		return nil, fmt.Errorf("%s is writable by other users: delete it, or change %s", dir.Path, OutboxEnv)
+		return nil, fmt.Errorf("%s is writable by other users: move it elsewhere, or change %s", dir.Path, OutboxEnv)
 	}
 	return dir, nil
 }

@@ -239,7 +239,7 @@ func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Doc
 	}
 
 	const differs = "--%s %d: the federation in %s was created with %d: omit the flag, use a different --data-dir, " +
-		"or delete the directory"
+		"or move the directory elsewhere"
 	if has := len(doc.Regions); option.IsGiven(cmd, "regions") && opts.regions != has {
 		return nil, usage.Errorf(differs, "regions", opts.regions, dir, has)
 	}
