@@ -167,8 +167,9 @@ type Report struct {
 
 // Loss is the end of the survivor's ledger, from a damaged entry that no other source has.
 type Loss struct {
-	First   int64 `json:"first_entry"`
-	Entries int64 `json:"entries"` // 0 if the damage hides their number
+	First int64 `json:"first_entry"`
+	// Entries is a lower bound, because the damage or a crash may have cut the end of the survivor's files.
+	Entries int64 `json:"entries"`
 }
 
 // Open restores the backup if the data directory has no ledger, adds the entries that it lacks to a copy of the state,

@@ -362,7 +362,7 @@ func describeLoss(loss *recovery.Loss) string {
 	if loss.Entries == 0 {
 		return fmt.Sprintf("any entries from %d on", loss.First)
 	}
-	return fmt.Sprintf("%s (%d to %d)", describe.Entries(loss.Entries), loss.First, loss.First+loss.Entries-1)
+	return fmt.Sprintf("all entries from %d on (at least %d)", loss.First, loss.Entries)
 }
 
 // recovered is the output of `bizra region recover --json`.
