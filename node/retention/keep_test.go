@@ -2,6 +2,8 @@ package retention
 
 import (
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestParseKeep(t *testing.T) {
@@ -15,4 +17,10 @@ func TestParseKeep(t *testing.T) {
 			t.Errorf("%q gives %q, want an error", text, keep)
 		}
 	}
+}
+
+func TestKeep_RequiresArchiveToPrune(t *testing.T) {
+	check.ErrorIs(t, Keep(90).CheckArchive(""), ErrNeedsArchive)
+	check.NoError(t, Keep(90).CheckArchive(NoArchive), Keep(90).CheckArchive("/backup"), All.CheckArchive(""))
+	check.Equal(t, Default.Prunes(true), false)
 }

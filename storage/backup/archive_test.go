@@ -251,3 +251,103 @@ func TestArchive_LimitsHungReads(t *testing.T) {
 		check.NoError(t, err)
 	})
 }
+
+func TestArchive_StartRefusesUnusableBackup(t *testing.T) {
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	intact := writeArchive(t, r)
+	check.Must(NewArchive(intact).Start(t.Context()))
+
+	for says, damage := range map[string]func(Dir) error{
+		"awaits a repair":         func(d Dir) error { return replaceFile(d.path(pendingName), nil) },
+		"has no completed backup": func(d Dir) error { return os.Remove(d.path(checkpointName)) },
+		startName + " is damaged": func(d Dir) error { return replaceFile(d.path(startName), nil) },
+	} {
+		dir := copyBackup(t, intact)
+		check.NoError(t, damage(dir))
+		_, err := NewArchive(dir).Start(t.Context())
+		requireError(t, err, says)
+
+		reached, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
+		requireError(t, err, says)
+		check.Equal(t, reached, 0)
+	}
+}
+
+func TestCovers_StopsAtWhatArchiveLacks(t *testing.T) {
+	s := newVoterSource(t, 0)
+	intact := s.backUp(t, Dir(t.TempDir()))
+	own := check.Must(attachmentstore.ReadBackup(intact.AttachmentDir()))
+	covers := func(dir Dir, to int64) (int64, error) {
+		return NewArchive(dir).Covers(t.Context(), s.region.Machine, own.ReadRange, 0, to)
+	}
+
+	reached, err := covers(intact, 2*ledger.TileWidth)
+	requireError(t, err, "the archive has only")
+	check.Equal(t, reached, ledger.TileWidth)
+
+	for name, damage := range map[string]func(Dir){
+		"other entries": func(d Dir) {
+			entries := bytes.Replace(check.Must(d.tile(firstTile(-1))), []byte("alice"), []byte("alicf"), 1)
+			check.NoError(t, d.putTile(firstTile(-1), entries))
+		},
+		"no hashes":            func(d Dir) { check.NoError(t, os.Remove(d.tilePath(firstTile(0)))) },
+		"a damaged attachment": func(d Dir) { damageAttachment(t, d, "old") },
+		"no attachment": func(d Dir) {
+			check.NoError(t, os.RemoveAll(d.AttachmentDir()))
+			check.NoError(t, check.Must(attachmentstore.OpenBackup(d.AttachmentDir())).RenewManifest())
+		},
+	} {
+		dir := copyBackup(t, intact)
+		damage(dir)
+		if reached, err := covers(dir, ledger.TileWidth); reached != 0 || !strings.Contains(fmt.Sprint(err), "needs repair") {
+			t.Errorf("an archive with %s covers %d entries (%v), want 0 and a repair", name, reached, err)
+		}
+	}
+}
+
+// The certificate has the node's root, but is valid only under a document that the node has never had.
+func TestCovers_RejectsCertificateUnderForeignDocument(t *testing.T) {
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	dir := writeArchive(t, r)
+	foreign := r.Fed.Next(fsmtest.Stricter)
+	point := check.Must(dir.latestCheckpoint(t.Context()))
+	point.Document, point.DocumentDigest = foreign.Document.Version, foreign.Document.Digest()
+	check.NoError(t, replaceFile(dir.path(checkpointName), testregion.Certify(t, foreign, point)),
+		replaceFile(dir.DocumentPath(foreign.Document), foreign.Document.Canonical()))
+
+	_, err := NewArchive(dir).Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
+	requireError(t, err, "certificate cannot be verified")
+}
+
+func TestArchive_ServesOnlySignedAttachmentsAndReportsDamage(t *testing.T) {
+	s := newVoterSource(t, 0)
+	dir := s.backUp(t, Dir(t.TempDir()))
+	archive, log, index := NewArchive(dir), s.region.View().Ledger(), s.attachments[0].Index
+
+	addUnsignedAttachment(t, dir, index)
+	records, _, err := archive.PrunedAttachments(log, nil, index, index, comparedBytesMax)
+	check.NoError(t, err, archive.Fault())
+	check.Equal(t, len(records), 1)
+
+	damageAttachment(t, dir, "old")
+	_, _, err = archive.PrunedAttachments(log, nil, index, index, comparedBytesMax)
+	check.ErrorIs(t, err, ErrArchiveDamaged)
+	archive.Recheck(log, nil)
+	check.ErrorIs(t, archive.Fault(), attachmentstore.ErrDamaged)
+
+	check.NoError(t, runReport(t, Config{Source: s, Dir: dir, All: true}))
+	archive.Recheck(log, nil)
+	check.NoError(t, archive.Fault())
+}
+
+func TestArchive_ReportsDamagedOrMissingTile(t *testing.T) {
+	dir := writeArchive(t, fillTile(testregion.NewShortHistory(t, "a"), "alice"))
+	check.NoError(t, replaceFile(dir.tilePath(firstTile(-1)), nil), os.Remove(dir.tilePath(firstTile(0))))
+
+	for level, says := range map[int]string{-1: "is damaged", 0: "has no file"} {
+		archive := NewArchive(dir)
+		_, err := archive.Tile(firstTile(level))
+		requireError(t, err, says)
+		requireError(t, archive.Fault(), says)
+	}
+}

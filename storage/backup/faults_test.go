@@ -236,7 +236,6 @@ func TestDir_ReadsAllOrFails(t *testing.T) {
 }
 
 func TestRun_RejectsMalformedResponses(t *testing.T) {
-	check.E2E(t)
 	genuine := newVoterSource(t, ledger.TileWidth)
 	for want, change := range map[string]func(*voterSource){
 		"the node's checkpoint":       func(s *voterSource) { s.note = []byte("no note") },

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -158,4 +160,138 @@ func TestRun_RefusesBackupOfOtherLedger(t *testing.T) {
 			t.Errorf("the run has changed the backup: %v", err)
 		}
 	}
+}
+
+func TestRun_LeavesOtherDirectoryAlone(t *testing.T) {
+	source := newSnapshotSource(t, testregion.NewShortHistory(t, "a"), true)
+	for _, name := range []string{"notes.txt", documentsName} {
+		dir := Dir(t.TempDir())
+		check.NoError(t, replaceFile(dir.path(name), nil))
+		_, err := Run(t.Context(), Config{Source: source, Dir: dir})
+		check.ErrorIs(t, err, ErrNotBackup)
+	}
+}
+
+func TestRun_RefusesWhileAnotherRunWrites(t *testing.T) {
+	dir := Dir(t.TempDir())
+	lock := check.Must(dir.lock())
+	_, err := Run(t.Context(), Config{Source: newSnapshotSource(t, testregion.NewShortHistory(t, "a"), true), Dir: dir})
+	check.ErrorIs(t, err, ErrBusy)
+	check.NoError(t, lock.Close())
+}
+
+func TestRun_RefusesLedgerThatDoesNotExtendBackup(t *testing.T) {
+	newSource := func(agents ...string) snapshotSource {
+		r := testregion.NewShortHistory(t, "a")
+		for _, agent := range agents {
+			r.Enroll(agent, "acme")
+		}
+		return newSnapshotSource(t, r, true)
+	}
+	dir := Dir(t.TempDir())
+	check.Must(Run(t.Context(), Config{Source: newSource("alice"), Dir: dir}))
+	before := readTree(t, dir)
+
+	misnamed := newSource("alice")
+	misnamed.note = newSnapshotSource(t, testregion.NewShortHistory(t, "b"), true).note
+	for says, source := range map[string]snapshotSource{
+		ErrOlder.Error():             newSource(),
+		"does not extend the backup": newSource("bob", "alice"),
+		"its checkpoint belongs to":  misnamed,
+	} {
+		_, err := Run(t.Context(), Config{Source: source, Dir: dir})
+		requireError(t, err, says)
+		check.Equal(t, readTree(t, dir), before)
+	}
+}
+
+func TestRun_NamesItsOwnDamagedCertificate(t *testing.T) {
+	r := testregion.NewShortHistory(t, "a")
+	source := newSnapshotSource(t, r, true)
+	dir := Dir(t.TempDir())
+	check.Must(Run(t.Context(), Config{Source: source, Dir: dir}))
+
+	twin := newSnapshotSource(t, testregion.NewAt(t, r.Fed, "a", testregion.GenesisMillis+1), true)
+	check.NoError(t, replaceFile(dir.path(checkpointName), fsmtest.ForgeNote(twin.note)))
+	_, err := Run(t.Context(), Config{Source: source, Dir: dir})
+	check.ErrorIs(t, err, ErrDamaged)
+}
+
+// forgingSource serves other bytes than its region has.
+type forgingSource struct {
+	snapshotSource
+	forgesDocument bool // instead of the entries
+}
+
+func (s forgingSource) Tile(ctx context.Context, tile tlog.Tile, token string) ([]byte, error) {
+	data, err := s.snapshotSource.Tile(ctx, tile, token)
+	if tile.L < 0 && !s.forgesDocument {
+		data = bytes.Replace(data, []byte("alice"), []byte("alicf"), 1)
+	}
+	return data, err
+}
+
+func (s forgingSource) DocumentText(ctx context.Context, digest string) ([]byte, error) {
+	if s.forgesDocument {
+		return s.region.Document().Next().Canonical(), nil
+	}
+	return s.snapshotSource.DocumentText(ctx, digest)
+}
+
+func TestRun_RejectsForgedEntriesAndDocuments(t *testing.T) {
+	r := testregion.NewShortHistory(t, "a")
+	r.Enroll("alice", "acme")
+	genuine := newSnapshotSource(t, r, true)
+	for _, forgesDocument := range []bool{false, true} {
+		dir := Dir(t.TempDir())
+		_, err := Run(t.Context(), Config{Source: forgingSource{genuine, forgesDocument}, Dir: dir, Document: r.Document()})
+		check.ErrorIs(t, err, audit.ErrInvalid)
+		_, err = dir.Checkpoint(t.Context())
+		check.ErrorIs(t, err, wire.ErrNotFound)
+	}
+}
+
+func TestRun_RepairReplacesDamagedFiles(t *testing.T) {
+	s := newVoterSource(t, 0)
+	dir := s.backUp(t, Dir(t.TempDir()))
+	intact := readTree(t, dir)
+	for _, path := range []string{
+		dir.tilePath(firstTile(-1)), dir.tilePath(firstTile(0)), dir.DocumentPath(s.region.Document()),
+		dir.path(certificatesName, certificateFile(0)),
+	} {
+		check.NoError(t, replaceFile(path, Compress([]byte("damage"))))
+	}
+
+	check.NoError(t, runReport(t, Config{Source: s, Dir: dir, All: true}))
+	check.Equal(t, readTree(t, dir), intact)
+}
+
+// statusSource is a node with a changed status.
+type statusSource struct {
+	Source
+	change func(*wire.Status)
+}
+
+func (s statusSource) Status(ctx context.Context) (*wire.Status, error) {
+	status, err := s.Source.Status(ctx)
+	s.change(status)
+	return status, err
+}
+
+// leaderlessSource is a node that fails a linearizable read.
+type leaderlessSource struct{ Source }
+
+func (leaderlessSource) Federation(context.Context) (*wire.Federation, error) {
+	return nil, errInjected
+}
+
+func TestRun_IsIncompleteIfRegionMayHaveMore(t *testing.T) {
+	source := newSnapshotSource(t, testregion.NewShortHistory(t, "a"), true)
+	leaderless := Config{Source: leaderlessSource{source}, Stale: source, Dir: Dir(t.TempDir())}
+	requireError(t, runReport(t, leaderless), "cannot reach a leader")
+
+	synctest.Test(t, func(t *testing.T) {
+		ahead := statusSource{source, func(s *wire.Status) { s.Ledger.Size = source.size + 2 }}
+		requireError(t, runReport(t, Config{Source: ahead, Dir: Dir(t.TempDir())}), "it is missing 2 entries")
+	})
 }
