@@ -15,13 +15,14 @@ import (
 // EntryFunc returns the verified ledger entry with an index.
 type EntryFunc func(index int64) ([]byte, error)
 
-// CheckSnapshot compares the records of a snapshot with its certificate, as an [Import] does, but needs no disk. It
-// returns the first entry that an import would need, or [ErrSnapshot]. The caller must have verified the certificate.
-// readEntry is called with ascending indexes.
+// CheckSnapshot compares the records of a snapshot with its certificate, as an [Import] does, but stores no entries
+// in st, which must be empty and is of no use afterward. It returns the first entry that an import would need, or
+// [ErrSnapshot]. The caller must have verified the certificate. readEntry is called with ascending indexes.
 func CheckSnapshot(
-	ctx context.Context, cfg Config, certificate []byte, records iter.Seq2[SnapshotRecord, error], readEntry EntryFunc,
+	ctx context.Context, st store.Store, cfg Config, certificate []byte, records iter.Seq2[SnapshotRecord, error],
+	readEntry EntryFunc,
 ) (first int64, err error) {
-	// Sessions are most of a snapshot, so keep only their hashes in memory.
+	// Sessions are most of a snapshot, and st may be in memory, so store only their hashes.
 	hashed := func(yield func(SnapshotRecord, error) bool) {
 		for record, err := range records {
 			if len(record.Key) > 0 && record.Key[0] == keyRecord {
@@ -34,9 +35,14 @@ func CheckSnapshot(
 		}
 	}
 
-	st := store.NewMemory(Series()...)
-	imp, err := BeginImport(ctx, st, cfg, certificate, 0, hashed)
-	if err != nil {
+	// The state hash is compared before the version. Nothing is executed here, so an older binary can still back up.
+	_, err = BeginImport(ctx, st, cfg, certificate, 0, hashed)
+	if _, isNewer := errors.AsType[*VersionError](err); err != nil && !isNewer {
+		return 0, err
+	}
+
+	var head headRecord
+	if _, err := kv.Load(st, stateHead.Key(""), &head); err != nil {
 		return 0, err
 	}
 
@@ -54,5 +60,5 @@ func CheckSnapshot(
 		}
 		return err
 	})
-	return imp.position.FirstEntry, err
+	return roundDownToGroup(head.History.Horizon), err
 }

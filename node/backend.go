@@ -390,3 +390,7 @@ func (b backend) AccessRequests(ctx context.Context, fingerprint string) (*wire.
 func (b backend) Purge(ctx context.Context, region string) (wire.SetAside, error) {
 	return b.n.Purge(ctx, region)
 }
+
+func (b backend) CheckDisk(ctx context.Context, id string) (wire.DiskCheck, error) {
+	return b.n.CheckDisk(ctx, id)
+}

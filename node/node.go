@@ -63,6 +63,7 @@ type Node struct {
 	pruning      pruning
 	peers        peering
 	checks       statusChecks
+	diskChecks   diskChecks
 	certificates certificateTracker
 	amendments   amendments
 	http         httpServer
@@ -123,7 +124,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	// Each step may use the parts of the earlier ones. Close stops them in reverse order.
 	for _, start := range []func() error{
-		n.failures.checkNotRejected, n.initRetention,
+		n.failures.checkNotRejected, n.initRetention, n.removeCheckScratch,
 		n.startHost, loadDocument, persistCertificates,
 		n.startVoterTracking, n.startPeerManager, n.startStatusChecks, n.startServices,
 		n.startGossip, n.startAnchorRelay, n.startReadmissions,
@@ -173,8 +174,7 @@ func newNode(cfg Config, dataDir *datadir.DataDir) *Node {
 
 	node.failures = failureHandler{
 		ctx: node.ctx, dataDir: dataDir, alone: cfg.Alone, log: node.log, voter: &node.voter, roster: node.roster,
-		archive: cfg.archiveDir(),
-		failed: make(chan struct{}),
+		archive: cfg.archiveDir(), failed: make(chan struct{}),
 	}
 	node.keys = keyring{dataDir: dataDir, document: node.Document, voter: &node.voter}
 	node.certificates = certificateTracker{

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -186,19 +187,22 @@ func (s *state) verifyIncoming(ctx context.Context, dir string, progress fsm.Pro
 // findDamage implements [region.Config.FindDamage].
 func (s *state) findDamage(ctx context.Context, dir string) error {
 	_, _, err := s.verifyCopy(ctx, dir, func(string, int64, int64) {})
-	if ctx.Err() != nil || (isTransient(err) && !errors.Is(err, syscall.EIO)) {
-		return nil //nolint:nilerr // that says nothing about the data
+	if !showsDamage(ctx, err) {
+		return nil
 	}
 	return err
+}
+
+// showsDamage reports whether the error of a verification says anything about the data.
+func showsDamage(ctx context.Context, err error) bool {
+	return err != nil && ctx.Err() == nil && (!isTransient(err) || errors.Is(err, syscall.EIO))
 }
 
 // verifyCopy verifies a copy of a voter's state, and returns its applied index and its first entry.
 func (s *state) verifyCopy(
 	ctx context.Context, dir string, progress fsm.Progress,
 ) (applied uint64, first int64, _ error) {
-	// A store logs damage as a fault of this node's disk, but the copy may come from another voter.
-	options := pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)}
-	st, err := s.node.cfg.Env.OpenStore(dir, options)
+	st, err := s.openScratch(dir)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -210,6 +214,13 @@ func (s *state) verifyCopy(
 		first, err = ledger.View{Reader: st}.First()
 	}
 	return applied, first, errors.Join(err, st.Close())
+}
+
+// openScratch opens a store that is only verified.
+func (s *state) openScratch(dir string) (store.Store, error) {
+	// A store logs damage as a fault of this node's disk, but the copy may come from another voter.
+	options := pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)}
+	return s.node.cfg.Env.OpenStore(dir, options)
 }
 
 // losesEntries reports whether old has entries that the last verified state lacks, because its sender has pruned them.

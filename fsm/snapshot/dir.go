@@ -48,12 +48,36 @@ func (d *Dir) Open(size int64) (*os.File, error) {
 // RemoveIfDamaged reads the snapshot at a ledger size. If it fails [Check], RemoveIfDamaged removes it, so that Update
 // writes another, and returns an error that matches [ErrInvalid] and names the file.
 func (d *Dir) RemoveIfDamaged(size int64) error {
-	file, err := d.Open(size)
+	return d.removeIfInvalid(fileName(size), func(Info, io.Reader) error { return nil })
+}
+
+// RemoveInvalid is [Dir.RemoveIfDamaged] for every snapshot. It also removes those for which verify returns
+// [ErrInvalid].
+func (d *Dir) RemoveInvalid(verify func(info Info, file io.Reader) error) error {
+	names, err := d.listFileNames()
+	for _, name := range names {
+		if name == tempFileName {
+			continue
+		}
+
+		// A concurrent writer may have removed the file.
+		if found := d.removeIfInvalid(name, verify); !errors.Is(found, fs.ErrNotExist) {
+			err = errors.Join(err, found)
+		}
+	}
+	return err
+}
+
+func (d *Dir) removeIfInvalid(name string, verify func(Info, io.Reader) error) error {
+	file, err := os.Open(filepath.Join(d.path, name)) //nolint:gosec // a file in this directory
 	if err != nil {
 		return err
 	}
 
-	_, err = Check(file)
+	info, err := Check(file)
+	if err == nil {
+		err = verify(info, io.NewSectionReader(file, 0, info.Bytes))
+	}
 	if err = errors.Join(err, file.Close()); errors.Is(err, ErrInvalid) {
 		return errors.Join(fmt.Errorf("%s: %w", file.Name(), err), durable.RemoveIfExists(file.Name()))
 	}

@@ -59,16 +59,19 @@ func Verify(ctx context.Context, client *certificate.Client, file io.Reader) (ce
 	return verified, err
 }
 
-// VerifyState is [Verify], and also compares the file's records with the certified state. readEntry must read the ledger
-// that the certificate covers.
-func VerifyState(ctx context.Context, client *certificate.Client, file io.Reader, readEntry fsm.EntryFunc) error {
+// VerifyState is [Verify], and also compares the file's records with the certified state. scratch is an empty store.
+// readEntry must read the ledger that the certificate covers.
+func VerifyState(
+	ctx context.Context, client *certificate.Client, scratch store.Store, file io.Reader, readEntry fsm.EntryFunc,
+) error {
 	r := newFrameReader(file)
 	info, verified, err := r.verifyHeader(ctx, client)
 	if err != nil {
 		return err
 	}
 
-	first, err := fsm.CheckSnapshot(ctx, fsm.Config{Region: info.Region()}, verified.Note(), r.yieldRecords, readEntry)
+	cfg := fsm.Config{Region: info.Region()}
+	first, err := fsm.CheckSnapshot(ctx, scratch, cfg, verified.Note(), r.yieldRecords, readEntry)
 	if err == nil && first != info.First() {
 		err = fmt.Errorf("%w: starts at entry %d, expected %d", ErrInvalid, info.First(), first)
 	}

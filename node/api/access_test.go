@@ -99,7 +99,8 @@ func TestAccess_EveryRouteEnforcesItsRole(t *testing.T) {
 
 			// A wrong parameter is refused first. Routes for lower roles may also ask for a certain key.
 			tooMuch := c.has < needs && !refused && w.Code != http.StatusBadRequest
-			isReport := pattern == "/v1/backups" || strings.HasPrefix(pattern, "/v1/audits/")
+			isReport := pattern == "/v1/backups" || strings.HasPrefix(pattern, "/v1/audits/") ||
+				strings.HasPrefix(pattern, "/v1/disk-checks/")
 			tooLittle := c.has >= max(needs, auth.Reader) && needs > auth.Anonymous && refused && !isReport
 			if tooMuch || tooLittle {
 				t.Errorf("%s has the role %v, and %s needs %v: %d %.200s", who, c.has, pattern, needs, w.Code, w.Body)

@@ -285,6 +285,10 @@ func (f *fakeBackend) FederationStatus(context.Context) (*wire.FederationStatus,
 	}, nil
 }
 
+func (*fakeBackend) CheckDisk(context.Context, string) (wire.DiskCheck, error) {
+	return wire.DiskCheck{Done: true}, nil
+}
+
 func (f *fakeBackend) Purge(_ context.Context, region string) (wire.SetAside, error) {
 	return wire.SetAside{Region: region, Stores: 1, Bytes: 4096}, nil
 }

@@ -62,6 +62,7 @@ var operationIDs = map[string]string{
 	"GET /v1/attachments":               "listAttachments",
 	"GET /v1/attachments/count":         "countAttachments",
 	"POST /v1/audits/{source}/{result}": "reportAudit",
+	"POST /v1/disk-checks/{id}":         "checkDisk",
 	"POST /v1/backups":                  "reportBackup",
 	"GET /checkpoint":                   "getCheckpoint",
 	"GET /tile/{path}":                  "getHashTile",

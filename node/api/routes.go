@@ -367,6 +367,16 @@ func (s *Server) ledgerRoutes() []route {
 			responseTypes: inJSON(struct{}{}),
 			handle:        s.reportAudit,
 		},
+		{
+			method:  http.MethodPost,
+			path:    "/v1/disk-checks/{id}",
+			role:    auth.Reader,
+			summary: "Verify this node's state and snapshots; only operators and the reader named `backup` may",
+			params: []param{withPattern(pathID("A new name for each check. Repeat the request until `done` is true"),
+				requestIDPattern, "up to 64 letters and digits")},
+			responseTypes: inJSON(wire.DiskCheck{}),
+			handle:        s.checkDisk,
+		},
 		get(auth.Agent, "/checkpoint", "Get the latest certificate, as specified by c2sp.org/tlog-tiles", "",
 			s.getCheckpoint).
 			withMediaType(mediaNote).withErrors(http.StatusNotFound),

@@ -215,21 +215,37 @@ func (s *Server) reportAudit(r *http.Request, a args) (*reply, error) {
 	return recordReport(r, s.metrics.lastAudit.WithLabelValues(a["source"], a["result"]))
 }
 
+// checkDisk handles POST /v1/disk-checks/{id}, with which `bizra ledger audit --report` begins.
+func (s *Server) checkDisk(r *http.Request, a args) (*reply, error) {
+	if err := checkReporter(r); err != nil {
+		return nil, err
+	}
+	return jsonReply(s.backend.CheckDisk(r.Context(), a[idParam]))
+}
+
 // recordReport sets a metric to the current time, if the sender may report backups and audits.
 func recordReport(r *http.Request, timestamp prometheus.Gauge) (*reply, error) {
+	if err := checkReporter(r); err != nil {
+		return nil, err
+	}
+
+	timestamp.SetToCurrentTime()
+	return jsonReply(struct{}{}, nil)
+}
+
+// checkReporter returns an error unless the sender may report backups and audits.
+func checkReporter(r *http.Request) error {
 	// The request has no signature and may need no token, so a form on another website could send it.
 	if http.NewCrossOriginProtection().Check(r) != nil {
-		return nil, failf(http.StatusForbidden, "Backups and audits cannot be reported from a website.")
+		return failf(http.StatusForbidden, "Backups and audits cannot be reported from a website.")
 	}
 
 	// A report silences an alert, so not every reader may send one.
 	who, hasCredential := principalOf(r).Identity()
 	if hasCredential && who.Role < auth.Operator && who.Name != wire.BackupReporter {
-		return nil, failf(http.StatusForbidden, "Only operators and the reader named %[1]q can report a backup or an "+
+		return failf(http.StatusForbidden, "Only operators and the reader named %[1]q can report a backup or an "+
 			"audit. Ask an operator of the region to run `bizra access token --name %[1]s --role reader`.",
 			wire.BackupReporter)
 	}
-
-	timestamp.SetToCurrentTime()
-	return jsonReply(struct{}{}, nil)
+	return nil
 }

@@ -2,8 +2,8 @@
 //
 // [CheckLocal] checks a local node's data directory, disk, certificate and ports. [CheckRunning] checks whether a
 // running node is making progress and, if not, looks for the cause. Unneeded connections are not reported as problems.
-// [CheckSpareVoter] and [CheckScratch] precede a scheduled audit. The package makes no repairs, and writes only lock
-// files and a temporary file to measure disk latency.
+// [CheckScratch] precedes a scheduled audit. The package makes no repairs, and writes only lock files and a temporary
+// file to measure disk latency.
 package doctor
 
 import (

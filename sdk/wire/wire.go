@@ -286,6 +286,13 @@ const (
 	AuditFailed   = "failed"
 )
 
+// DiskCheck is the progress of a node's check of its own state and snapshots.
+type DiskCheck struct {
+	Done bool `json:"done"` // if false, repeat the request with the same ID
+	// Fault says what is damaged and what to do, or why the check could not finish. It is empty if the check has passed.
+	Fault string `json:"fault,omitempty"`
+}
+
 // Policy holds the active constitution and the policy_hash that proofs must include.
 type Policy struct {
 	PolicyHash     string `json:"policy_hash"`

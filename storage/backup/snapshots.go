@@ -15,7 +15,9 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -95,7 +97,7 @@ func verifyState(
 	readBundle func(number int64) (data []byte, entries [][]byte, err error),
 ) error {
 	last := bundle{number: -1}
-	return snapshot.VerifyState(ctx, certificate.NewClient(doc), file, func(index int64) (_ []byte, err error) {
+	readEntry := func(index int64) (_ []byte, err error) {
 		if number := index / torchwood.TileWidth; number != last.number {
 			last.number = number
 			if _, last.entries, err = readBundle(number); err != nil {
@@ -103,7 +105,10 @@ func verifyState(
 			}
 		}
 		return last.entries[index%torchwood.TileWidth], nil
-	})
+	}
+
+	// The backup service has no scratch disk.
+	return snapshot.VerifyState(ctx, certificate.NewClient(doc), store.NewMemory(fsm.Series()...), file, readEntry)
 }
 
 // download reads a file in parts. An empty part is its end.

@@ -196,10 +196,8 @@ check_weekly_audit() {
 	as_written backup.md 'Schedule a weekly check'
 	expect 'Mon .*bizra-audit.service' systemctl list-timers 'bizra-audit@*'
 
-	# The only voter is skipped, which is no result.
-	status=1 expect '' systemctl start bizra-audit
-	await 'skipped the audit of eu-1' journalctl -u bizra-audit
-	expect '^backup passed$' audit_metrics
+	expect '' systemctl start bizra-audit
+	expect '^backup passed,node passed$' audit_metrics
 
 	add_voter second 4421
 	add_voter third 4422

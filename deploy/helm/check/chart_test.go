@@ -180,7 +180,7 @@ func TestChart_VotersMountArchiveReadOnly(t *testing.T) {
 }
 
 func TestChart_AuditsEachVoterOnItsOwnDay(t *testing.T) {
-	objects := render(t, "voters: 5")
+	objects := render(t, "{voters: 5, keep: 90d, archive: none}")
 	schedules := map[string]bool{}
 	for _, name := range []string{"0", "1", "2", "3", "4", "backup"} {
 		job := object[*batchv1.CronJob](t, objects, "CronJob acme-audit-"+name)

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -304,6 +305,18 @@ func (c *Client) ReportAudit(ctx context.Context, source, result, token string) 
 	req := request{method: http.MethodPost, path: "/v1/audits/" + source + "/" + result, token: token}
 	_, err := c.readRaw(ctx, "report audit", req, wire.MediaJSON)
 	return err
+}
+
+// CheckDisk makes the node verify its state and its snapshots, and waits until it is done. The node keeps running even
+// if it finds damage.
+func (c *Client) CheckDisk(ctx context.Context, token string) (*wire.DiskCheck, error) {
+	req := request{method: http.MethodPost, path: "/v1/disk-checks/" + rand.Text(), token: token}
+	for {
+		// The node holds each request for a few seconds.
+		if result, err := read[wire.DiskCheck](ctx, c, "check the node's disk", req); err != nil || result.Done {
+			return result, err
+		}
+	}
 }
 
 // Stale returns a client for the same nodes with [Config.Stale] set. Closing either client closes the idle connections

@@ -71,9 +71,9 @@ checked, or if the source has lost inputs or did not supply arguments required f
 a filter has a name or an effect that occurs in neither the ledger nor its constitutions. It is 8 if
 the ledger is valid, but the input of a call does not confirm the analysis that the leader recorded.
 
-With --report, the audit looks for damage, and reports its result for the node's alerts. A voter that
-finds damage stops, so a node is audited only if its region is healthy and has a voter to spare. An
-analysis that is not confirmed is no damage, and does not change the exit code.
+With --report, the audit looks for damage, and reports its result for the node's alerts. A voter first
+verifies a copy of its state and its snapshots, and keeps running if they are damaged. An analysis that
+is not confirmed is no damage, and does not change the exit code.
 
 With --data-dir and no call list, the audit instead checks a stopped node's hashes, indexes, state,
 sessions and attachments without modifying them, and exits with 1 on any error.`,

@@ -1,9 +1,5 @@
 {{- if .Values.audit.enabled }}
-{{- /* An audit of a voter replays the ledger from its first entry, which is gone without an archive. */}}
-{{- $subjects := list }}
-{{- if or (eq (toString .Values.keep) "all") (ne .Values.archive "none") }}
-{{- $subjects = until (int .Values.voters) }}
-{{- end }}
+{{- $subjects := until (int .Values.voters) }}
 {{- if .Values.backup.enabled }}
 {{- $subjects = concat $subjects (list "backup") }}
 {{- end }}
@@ -17,7 +13,7 @@ metadata:
   name: {{ .Release.Name }}-audit-{{ $subject }}
   labels: {{- include "bizra.task" . | nindent 4 }}
 spec:
-  schedule: "5 {{ .Values.audit.hour }} * * {{ mod $day 7 }}" # a voter that finds damage stops, so each has its own day
+  schedule: "5 {{ .Values.audit.hour }} * * {{ mod $day 7 }}" # a check loads the voter's disk, so each has its own day
   suspend: {{ not (empty .Values.maintenance) }}
   concurrencyPolicy: Forbid
   jobTemplate:
