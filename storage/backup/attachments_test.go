@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -99,14 +100,20 @@ func TestRun_RepairIsPendingUntilIntactVoterCompletesIt(t *testing.T) {
 	s.backUp(t, dir)
 }
 
-func TestRun_ErasesWhatRegionHasErased(t *testing.T) {
-	s, dir := newCallSource(t), Dir(t.TempDir())
-	check.NoError(t, runReport(t, Config{Source: s, Dir: dir}))
-
+// eraseCalls certifies the erasure of the input of a [newCallSource].
+func eraseCalls(t *testing.T, s *voterSource) {
+	t.Helper()
 	r := s.region
 	r.Now += 10 * time.Minute.Milliseconds() // a new sender repeats its nonces
 	r.Accept(r.Fed.Operator("a", r.Now).Sign(action.AttachmentErase, map[string]any{"region": "a", "agent_id": "shop"}, ""))
 	s.snapshotSource = newSnapshotSource(t, r, true)
+}
+
+func TestRun_ErasesWhatRegionHasErased(t *testing.T) {
+	s, dir := newCallSource(t), Dir(t.TempDir())
+	check.NoError(t, runReport(t, Config{Source: s, Dir: dir}))
+
+	eraseCalls(t, s)
 	for _, isRepair := range []bool{false, true} { // the node still serves the input
 		check.NoError(t, runReport(t, Config{Source: s, Dir: dir, All: isRepair}))
 		for path, content := range readTree(t, dir) {
@@ -126,4 +133,29 @@ func TestRun_RepairRecordsLossOfPrunedInputOnce(t *testing.T) {
 	s.first, s.attachments = ledger.TileWidth, nil
 	requireError(t, runReport(t, Config{Source: s, Dir: dir, All: true}), "1 input is permanently lost")
 	check.NoError(t, runReport(t, Config{Source: s, Dir: dir}))
+}
+
+// damageSegment overwrites the beginning of a backup's first attachment file, which hides where its records are.
+func damageSegment(t *testing.T, dir Dir) {
+	t.Helper()
+	file := check.Must(os.OpenFile(check.Must(filepath.Glob(dir.path(attachmentsName, "0*")))[0], os.O_WRONLY, 0))
+	_, err := file.WriteString("damage")
+	check.NoError(t, err, file.Close())
+}
+
+func TestRun_SalvagesNothingBeforeRepairIsMarkedPending(t *testing.T) {
+	for _, isErasure := range []bool{false, true} {
+		s, dir := newCallSource(t), Dir(t.TempDir())
+		check.NoError(t, runReport(t, Config{Source: s, Dir: dir}))
+		damageSegment(t, dir)
+		if isErasure {
+			eraseCalls(t, s)
+		}
+		before := readTree(t, Dir(dir.AttachmentDir()))
+
+		obstruct(t, dir.path(pendingName), false)
+		_, err := Run(t.Context(), Config{Source: s, Dir: dir, All: !isErasure})
+		requireError(t, err, pendingName)
+		check.Equal(t, readTree(t, Dir(dir.AttachmentDir())), before)
+	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func copyBackup(t *testing.T, from Dir) Dir {
@@ -132,4 +133,11 @@ func TestDir_RefusesDamagedFilesWhenReading(t *testing.T) {
 	check.NoError(t, replaceFile(dir.tilePath(firstTile(-1)), Compress(make([]byte, tileBytesMax+1))))
 	_, err = dir.Tile(t.Context(), firstTile(-1), "")
 	requireError(t, err, "exceeds the limit")
+}
+
+// A backup that grows during a restore has tiles for which the salvaged source has computed no hashes.
+func TestSalvage_RefusesLaterTiles(t *testing.T) {
+	source := check.Must(writeArchive(t, testregion.NewShortHistory(t, "a")).Salvage(t.Context()))
+	_, err := source.Tile(t.Context(), firstTile(0), "")
+	requireError(t, err, "the checkpoint file has changed")
 }

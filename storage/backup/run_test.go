@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -294,4 +295,27 @@ func TestRun_IsIncompleteIfRegionMayHaveMore(t *testing.T) {
 		ahead := statusSource{source, func(s *wire.Status) { s.Ledger.Size = source.size + 2 }}
 		requireError(t, runReport(t, Config{Source: ahead, Dir: Dir(t.TempDir())}), "it is missing 2 entries")
 	})
+}
+
+// uncertifiedRegion is a node whose region has no certificate yet.
+type uncertifiedRegion struct{ Source }
+
+func (uncertifiedRegion) Checkpoint(context.Context) ([]byte, error) { return nil, wire.ErrNotFound }
+
+func TestRun_FailsWithoutCertificate(t *testing.T) {
+	source := uncertifiedRegion{newSnapshotSource(t, testregion.NewShortHistory(t, "a"), true)}
+	synctest.Test(t, func(t *testing.T) {
+		_, err := Run(t.Context(), Config{Source: source, Dir: Dir(t.TempDir())})
+		requireError(t, err, "has no certificate yet")
+	})
+}
+
+func TestRun_KeepsBackupThatNodeHasPrunedPast(t *testing.T) {
+	s, dir := newVoterSource(t, ledger.TileWidth), Dir(t.TempDir())
+	check.Must(Run(t.Context(), Config{Source: newSnapshotSource(t, testregion.NewShortHistory(t, "a"), true), Dir: dir}))
+	before := check.Must(dir.Checkpoint(t.Context()))
+
+	_, err := Run(t.Context(), Config{Source: s, Dir: dir})
+	requireError(t, err, "the node has pruned entries that are missing")
+	check.Equal(t, check.Must(dir.Checkpoint(t.Context())), before)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -70,4 +71,15 @@ func TestFindStart_ReplacesLostOrDamagedFile(t *testing.T) {
 	check.Equal(t, check.Must(dir.FindStart(t.Context())), want)
 	check.NoError(t, os.Remove(dir.path(startName)))
 	check.Equal(t, check.Must(dir.FindStart(t.Context())), want)
+}
+
+func TestDir_BeginningAtSnapshotNamesWhatItLacks(t *testing.T) {
+	s := newVoterSource(t, ledger.TileWidth)
+	dir := s.backUp(t, Dir(t.TempDir()))
+	_, err := dir.Tile(t.Context(), firstTile(-1), "")
+	check.ErrorIs(t, err, merkle.ErrPruned)
+
+	check.NoError(t, replaceFile(dir.DocumentPath(s.region.Document()), s.region.Document().Next().Canonical()))
+	_, _, err = dir.Base(t.Context())
+	check.ErrorIs(t, err, audit.ErrInvalid)
 }
