@@ -85,6 +85,11 @@ func (n *Node) CheckDisk(ctx context.Context, id string) (wire.DiskCheck, error)
 }
 
 func (n *Node) checkDisk(ctx context.Context) error {
+	// A leftover would make the copy fail, and that would count as damage.
+	if err := n.removeCheckScratch(); err != nil {
+		return err
+	}
+
 	// A read replica may stop at damage, because its region does not need it.
 	if voter := n.voter.raft.Load(); voter != nil {
 		dir := n.dataDir.Path(checkScratchName)
