@@ -106,7 +106,7 @@ func TestBackup_BlamesItsOwnDamagedCheckpoint(t *testing.T) {
 	lines := strings.Split(string(r.readFiles()["checkpoint"]), "\n")
 	lines[2] = strings.Repeat("A", 43) + "="
 	r.must(os.WriteFile(r.path("checkpoint"), []byte(strings.Join(lines, "\n")), 0o600))
-	r.wantBackupError(r.config(), backup.ErrDamaged, "delete it")
+	r.wantBackupError(r.config(), backup.ErrDamaged, "move it out of the backup")
 
 	r.must(os.Remove(r.path("checkpoint")))
 	check.NoError(t, new(r.runBackup()).Err())
