@@ -16,16 +16,15 @@ import (
 // readsLibraryText lists the functions that may read the text of an error, because a library offers nothing else. Each
 // is next to the call of its library, and returns a typed error or a better message.
 var readsLibraryText = map[string]string{
-	"auth verify":                 "go-oidc does not wrap the error of a request for keys",
-	"p2p NewStream":               "libp2p replaces network.ErrNoConn with a new error",
-	"region isKeyNotFound":        "Raft's stable stores have no common error, and Raft compares the text too",
-	"region isSystemError":        "bolt does not wrap the error of growing or syncing its file",
-	"region isSnapshotPremature":  "Raft has no error value for a snapshot that follows a change of members",
-	"region suspectState":         "Raft's transport carries only the text of the receiver's error",
-	"pebblestore markTableDamage": "Pebble has no error type for a table whose size differs from the manifest",
-	"constitution yamlProblem":    "the YAML library has the line of an error only in its text",
-	"strictyaml Decode":           "the YAML library names Go types in its errors",
-	"condition firstIssue":        "the issues of CEL have no codes",
+	"auth verify":                "go-oidc does not wrap the error of a request for keys",
+	"p2p NewStream":              "libp2p replaces network.ErrNoConn with a new error",
+	"region isKeyNotFound":       "Raft's stable stores have no common error, and Raft compares the text too",
+	"region isSystemError":       "bolt does not wrap the error of growing or syncing its file",
+	"region isSnapshotPremature": "Raft has no error value for a snapshot that follows a change of members",
+	"region suspectState":        "Raft's transport carries only the text of the receiver's error",
+	"constitution yamlProblem":   "the YAML library has the line of an error only in its text",
+	"strictyaml Decode":          "the YAML library names Go types in its errors",
+	"condition firstIssue":       "the issues of CEL have no codes",
 }
 
 // TestErrorMessages_AreNotParsed: a better wording must not change what a program does. Give the error a type, or the
