@@ -13,8 +13,8 @@ import (
 // A recovery rebuilds a damaged store from ledger entries. These have neither the store's position in the Raft log nor
 // its certificates. The functions in this file find both.
 
-// RestOfCommand reports whether a Raft command has produced last, the last entry of a ledger. If so, it returns a command
-// that does only what followed. last is nil for an empty ledger, which continues with the genesis command.
+// RestOfCommand reports whether a Raft command has produced last, the last entry of a ledger. If so, it returns a
+// command that does only what followed. last is nil for an empty ledger, which continues with the genesis command.
 func RestOfCommand(data []byte, last *entry.Entry) (rest []byte, ok bool) {
 	cmd, err := decodeCommand(data)
 	switch {

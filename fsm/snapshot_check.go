@@ -56,7 +56,7 @@ func CheckSnapshot(
 
 		e, err := entry.Parse(data)
 		if err == nil && e.Outcome.Record != hexOf(hash) {
-			err = fmt.Errorf("%w: its record of session %q differs from entry %d", ErrSnapshot, e.Outcome.Session, index)
+			err = fmt.Errorf("%w: its session %q differs from entry %d", ErrSnapshot, e.Outcome.Session, index)
 		}
 		return err
 	})

@@ -84,8 +84,8 @@ type Backend interface {
 	Pattern(ctx context.Context, digest [32]byte) (*wire.PatternRecord, error)
 	// Purge deletes the stores of a region that the node has set aside, and returns what it has deleted.
 	Purge(ctx context.Context, region string) (wire.SetAside, error)
-	// CheckDisk starts the check with an ID, unless that has begun or another one is running. It waits a few seconds for
-	// the result.
+	// CheckDisk starts the check with an ID, unless that has begun or another one is running. It waits a few seconds
+	// for the result.
 	CheckDisk(ctx context.Context, id string) (wire.DiskCheck, error)
 	// Changed returns a channel that is closed when the ledger grows or more of it is certified.
 	Changed() <-chan struct{}

@@ -104,8 +104,8 @@ func keepTree(from, to string) error {
 	})
 }
 
-// dropAttachments removes the survivor's attachment files, and returns the directory that has their copies. They include
-// those of lost entries, whose indexes the region will use again.
+// dropAttachments removes the survivor's attachment files, and returns the directory that has their copies. They
+// include those of lost entries, whose indexes the region will use again.
 func (r *Recovery) dropAttachments() (copies string, _ error) {
 	dir := region.AttachmentDir(r.dataDir.Dir)
 	files, err := os.ReadDir(dir)

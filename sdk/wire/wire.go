@@ -289,7 +289,7 @@ const (
 // DiskCheck is the progress of a node's check of its own state and snapshots.
 type DiskCheck struct {
 	Done bool `json:"done"` // if false, repeat the request with the same ID
-	// Fault says what is damaged and what to do, or why the check could not finish. It is empty if the check has passed.
+	// Fault says what is damaged and what to do, or why the check could not finish. It is empty if it has passed.
 	Fault string `json:"fault,omitempty"`
 }
 

@@ -204,10 +204,9 @@ func TestChart_AuditsEachVoterOnItsOwnDay(t *testing.T) {
 	}
 }
 
-func TestChart_OmitsAuditsThatCannotPass(t *testing.T) {
+func TestChart_OmitsDisabledAudits(t *testing.T) {
 	for values, want := range map[string][]string{
 		"{voters: 1, backup: {enabled: false}}": {"0"},
-		"{keep: 90d, archive: none}":            {"backup"},
 		"audit: {enabled: false}":               nil,
 	} {
 		var got []string

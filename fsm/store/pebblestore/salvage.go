@@ -26,7 +26,9 @@ func Salvage(dir string, spec store.Series) (iter.Seq[[]byte], error) {
 	slices.Sort(names)
 
 	return func(yield func([]byte) bool) {
-		health := &healthMonitor{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
+		health := &healthMonitor{
+			log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{}),
+		}
 		set := newSeriesSet(vfs.Default, dir, health, []store.Series{spec}, 0)
 		defer set.close() //nolint:errcheck // the files were only read
 
@@ -44,7 +46,8 @@ func Salvage(dir string, spec store.Series) (iter.Seq[[]byte], error) {
 		}
 
 		// If values follow the last indexed one, the index has lost its end.
-		if offset, length, err := s.locateRecord(s.directReaders(), max(last, 0)); err == nil && offset+length < valuesEnd {
+		offset, length, err := s.locateRecord(s.directReaders(), max(last, 0))
+		if err == nil && offset+length < valuesEnd {
 			yield(nil)
 		}
 	}, nil
