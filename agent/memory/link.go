@@ -30,8 +30,14 @@ func (s *Store) saveProjectDir(dir string) error {
 
 // projectDir returns the directory of the project with a [Store.projectName], or "" if this machine has not kept it.
 func (s *Store) projectDir(name string) string {
-	dir, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".dir"))
-	return string(dir)
+	text, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".dir"))
+	dir := string(text)
+
+	// The name shows whether the file is intact. A bare repository has no .git.
+	if name != s.nameOfRepository(dir+"/.git") && name != s.nameOfRepository(dir) {
+		return ""
+	}
+	return dir
 }
 
 // repositoryOf returns the path of the .git of a directory's project. It need not exist.

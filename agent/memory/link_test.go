@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestProjectName(t *testing.T) {
@@ -57,4 +58,14 @@ func TestProjectName(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestProjectDir_IgnoresDamagedFile(t *testing.T) {
+	s, dir := newStore(t), check.Must(filepath.EvalSymlinks(t.TempDir()))
+	name := s.projectName(dir)
+	check.NoError(t, s.saveProjectDir(dir))
+	check.Equal(t, s.projectDir(name), dir)
+
+	check.NoError(t, os.WriteFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".dir"), []byte(dir+"x"), 0o600))
+	check.Equal(t, s.projectDir(name), "")
 }

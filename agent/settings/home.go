@@ -107,11 +107,11 @@ func Repair(dir string) (losses []string, err error) {
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return losses, fmt.Errorf("failed to move a corrupt file aside: %w", err)
 		}
-		losses = append(losses, fmt.Sprintf("%s was damaged and has been recreated. The old file is %[1]s.damaged. "+
-			"If you have a backup, restore it.", path))
+		losses = append(losses, fmt.Sprintf("%s was empty or truncated and has been recreated. If you have a backup, "+
+			"restore it.", path))
 	}
 
-	return losses, createHome(dir)
+	return losses, errors.Join(createHome(dir), addChecksumToSecret(home.Path(FileSecret)))
 }
 
 // isTruncated reports whether a configuration or a secret ends prematurely, or a key cannot be loaded.
@@ -132,7 +132,7 @@ func createHome(dir string) error {
 	if err := durable.MkdirAll(filepath.Join(dir, DirKeys), homefile.DirMode); err != nil {
 		return fmt.Errorf("failed to create the bizra home directory: %w", err)
 	}
-	if err := homefile.WriteOnce(filepath.Join(dir, FileSecret), []byte(randomHex(secretBytes)+"\n")); err != nil {
+	if err := homefile.WriteOnce(filepath.Join(dir, FileSecret), encodeSecret(randomBytes(secretBytes))); err != nil {
 		return err
 	}
 

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"bytes"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
@@ -8,6 +9,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash/crc32"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
@@ -48,7 +50,32 @@ func readSecret(path string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("digest secret %s is corrupt: %w", path, err)
 	}
+
+	// With another secret, every project would lose its memories, and every call would seem to be changed.
+	if lines := bytes.Fields(text); len(lines) > 1 && !bytes.Equal(lines[1], checksumOfSecret(secret)) {
+		return nil, fmt.Errorf("digest secret %s is corrupt: restore it from a backup, "+
+			"or rename it and run `bizra up` to get a new one", path)
+	}
 	return secret, nil
+}
+
+// encodeSecret returns the content of [FileSecret]: the secret and its checksum, each on a line.
+func encodeSecret(secret []byte) []byte {
+	return fmt.Appendf(nil, "%x\n%s\n", secret, checksumOfSecret(secret))
+}
+
+func checksumOfSecret(secret []byte) []byte {
+	return fmt.Appendf(nil, "%08x", crc32.ChecksumIEEE(secret))
+}
+
+// addChecksumToSecret converts a [FileSecret] of bizra 0.1.0, which has only the first line.
+func addChecksumToSecret(path string) error {
+	text, _ := homefile.ReadOwn(path) // Open reports errors
+	secret, err := hex.DecodeString(string(bytes.TrimSpace(text)))
+	if err != nil || len(secret) != secretBytes {
+		return nil //nolint:nilerr // it has a checksum, or Open reports that it is corrupt
+	}
+	return homefile.WriteDurably(path, encodeSecret(secret))
 }
 
 func mac(key, data []byte) []byte {
@@ -86,8 +113,10 @@ func (s *Settings) OpenDigest(ref, digest string, text []byte) (*OpenedDigest, e
 	return o, nil
 }
 
-func randomHex(size int) string {
+func randomHex(size int) string { return hex.EncodeToString(randomBytes(size)) }
+
+func randomBytes(size int) []byte {
 	b := make([]byte, size)
 	_, _ = rand.Read(b) // it never fails
-	return hex.EncodeToString(b)
+	return b
 }
