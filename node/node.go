@@ -305,7 +305,6 @@ func (n *Node) initStatusReporter() error {
 		Logger:            n.log,
 		KeywordSearchOnly: n.cfg.Embeddings.Failing,
 		DirMissing:        n.isDataDirMissing,
-		CanVouch:          n.newMirrorQueryService().CanVouch,
 	}
 
 	n.status.TLS = n.cfg.TLS
@@ -395,7 +394,7 @@ func (n *Node) Close() error {
 	err := n.closers.Close()
 	for _, task := range []*periodic.Task{
 		&n.peers.refreshTask, &n.voter.catchUpTask, &n.certificatePollTask, &n.checks.versionsTask,
-		&n.amendments.chooseTask, &n.amendments.readmissionTask, &n.removalTask, &n.checks.signersTask,
+		&n.amendments.chooseTask, &n.amendments.readmissionTask, &n.removalTask,
 	} {
 		task.Stop()
 	}

@@ -21,12 +21,12 @@ type Layer struct {
 func ParseLayer(data []byte, kind effect.Layer, inherited map[string][]string) (*Layer, error) {
 	root, problems := parseYAMLOrJSON(data)
 	if len(problems) > 0 {
-		return nil, problems.firstErr()
+		return nil, problems.sortedErr()
 	}
 
 	layer, problems := readLayer(root, kind, inherited)
 	if len(problems) > 0 {
-		return nil, problems.firstErr()
+		return nil, problems.sortedErr()
 	}
 	return layer, nil
 }
