@@ -69,3 +69,14 @@ func TestReadLog_ReportsDamagedAndMissingLines(t *testing.T) {
 		{ID: "intact"}, {ID: "changed", IsDamaged: true}, {IsDamaged: true}, {IsDamaged: true}, {ID: "last"},
 	})
 }
+
+func TestEarlierCalls_ForgetsDamagedArguments(t *testing.T) {
+	mustUpdate(t, openStore(t, t.TempDir()), func(tx *Tx) {
+		tx.AddEarlier("s", EarlierCall{Record: "intact", Args: `{"order":"A-1"}`})
+		tx.AddEarlier("s", EarlierCall{Record: "damaged", Args: `{"order":"A-900"}`})
+		tx.exec(`UPDATE earlier SET args = replace(args, '900', '800')`)
+
+		calls, _ := tx.EarlierCalls("s")
+		check.Equal(t, calls, []EarlierCall{{Record: "intact", Args: `{"order":"A-1"}`}, {Record: "damaged"}})
+	})
+}

@@ -32,6 +32,9 @@ func (tx *Tx) AddEarlier(session string, call EarlierCall) {
 		return
 	}
 
+	if call.Args != "" {
+		call.Args = addChecksum([]byte(call.Args))
+	}
 	tx.exec("INSERT INTO earlier VALUES (?, ?, ?, ?, ?, ?, '')",
 		session, call.Record, call.Key, call.Tool, call.Millis, call.Args)
 	tx.exec("DELETE FROM earlier WHERE rowid <= last_insert_rowid() - ?", int64(earlierKept))
@@ -57,7 +60,7 @@ func (tx *Tx) EarlierCalls(session string) (calls []EarlierCall, complete bool) 
 			Key:    r.text(1),
 			Tool:   r.text(2),
 			Millis: r.number(3),
-			Args:   r.text(4),
+			Args:   string(r.intactJSON(4)),
 			Result: r.text(5),
 		})
 	}

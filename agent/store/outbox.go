@@ -119,12 +119,12 @@ func (tx *Tx) ReadStep(item *Item) (size int) {
 
 // Chain returns what the submitter has stored about a session of the ledger: its tip and its signed envelopes.
 func (tx *Tx) Chain(session string) []byte {
-	return []byte(tx.queryRow("SELECT chain FROM chains WHERE session = ?", session).text(0))
+	return tx.queryRow("SELECT chain FROM chains WHERE session = ?", session).intactJSON(0)
 }
 
 // PutChain replaces the result of [Tx.Chain].
 func (tx *Tx) PutChain(session string, chain []byte) {
-	tx.exec("REPLACE INTO chains VALUES (?, ?)", session, string(chain))
+	tx.exec("REPLACE INTO chains VALUES (?, ?)", session, addChecksum(chain))
 }
 
 // DeleteChain forgets a session of the ledger.
