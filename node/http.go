@@ -257,7 +257,7 @@ func (n *Node) startCallIndex() (*callindex.Index, error) {
 			}
 		})
 	})
-	workers.Go(func() { index.CheckWeekly(n.ctx, n.state, n.log) })
+	workers.Go(func() { index.Maintain(n.ctx, n.state, n.log) })
 
 	if n.cfg.Logs.URL == "" {
 		return index, nil

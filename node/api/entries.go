@@ -256,8 +256,8 @@ func (s *Server) getEntry(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// addCurrentCallRow is [Server.addCallRow] for a request that has not waited for the index. An index that is being
-// rebuilt lacks the call's result, so this waits briefly, and returns the remaining lag.
+// addCurrentCallRow is [Server.addCallRow] for a request that has not waited for the index. An index that is
+// behind lacks the call's result, so this waits briefly, and returns the remaining lag.
 func (s *Server) addCurrentCallRow(
 	ctx context.Context, who *auth.Principal, v view, e *entry.Entry, shown *wire.Entry,
 ) (lag *wire.IndexLag, err error) {
@@ -267,10 +267,7 @@ func (s *Server) addCurrentCallRow(
 	}
 
 	err = s.cfg.CallIndex.RetryRebuilt(func() (err error) {
-		// Reading one entry is no reason to build an index.
-		if s.cfg.CallIndex.IsFollowing() {
-			lag, err = s.awaitIndex(ctx, v)
-		}
+		lag, err = s.awaitIndex(ctx, v)
 		return cmp.Or(err, s.addCallRow(ctx, who, e, shown))
 	})
 	return lag, err

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/storage/internal/sqlindex"
@@ -17,16 +16,23 @@ import (
 const (
 	cursorChecked = "checked" // time of the last check, in Unix seconds
 	checkPeriod   = 7 * 24 * time.Hour
-	checkPoll     = time.Hour // a timer does not count the time for which a workstation sleeps
+	checkPoll     = time.Hour   // a timer does not count the time for which a workstation sleeps
+	checkDelay    = time.Minute // after the start, so that the ledger is open
 )
 
-// CheckWeekly calls [Index.Check] once a week and after a migration, until the context ends. The ledger may be nil.
-func (x *Index) CheckWeekly(ctx context.Context, ledger fsm.ViewOpener, log *slog.Logger) {
-	for {
-		if err := x.checkIfDue(ctx, ledger); err != nil && ctx.Err() == nil {
-			log.Warn("the weekly check of the call index failed", "error", err)
-		}
-		if periodic.Sleep(ctx, checkPoll) != nil {
+// Maintain logs each rebuild, and calls [Index.Check] once a week and after a migration, until the context ends. The
+// ledger may be nil.
+func (x *Index) Maintain(ctx context.Context, ledger fsm.ViewOpener, log *slog.Logger) {
+	for poll := time.After(checkDelay); ; {
+		select {
+		case cause := <-x.rebuilt:
+			log.Warn("rebuilding the call index; unless the region was restored, check the disk", "cause", cause)
+		case <-poll:
+			poll = time.After(checkPoll)
+			if err := x.checkIfDue(ctx, ledger); err != nil && ctx.Err() == nil {
+				log.Warn("the weekly check of the call index failed", "error", err)
+			}
+		case <-ctx.Done():
 			return
 		}
 	}
@@ -64,9 +70,11 @@ func (x *Index) Check(ctx context.Context, ledger fsm.ViewOpener) error {
 
 	// This takes minutes in a large file, so it does not use a connection of the searches.
 	build := x.builds.Load()
+	x.checking.Store(true)
 	err := sqlindex.CheckIntegrity(ctx, x.path, busyTimeout)
+	x.checking.Store(false)
 	if err != nil && build == x.builds.Load() {
-		return x.setAsideIfDamaged(err)
+		return x.noteDamage(err)
 	}
 
 	for next, more := int64(0), ledger != nil; more; {

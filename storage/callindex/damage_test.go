@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -195,7 +197,7 @@ func TestRebuild_KeepsLoggedCallsInWriteAheadLog(t *testing.T) {
 	addLoggedCalls(t, x, 60)
 	want := readLoggedCalls(t, x)
 
-	check.ErrorIs(t, x.setAsideIfDamaged(errUnreadableRow), ErrDamaged)
+	check.ErrorIs(t, x.noteDamage(errUnreadableRow), ErrDamaged)
 	check.Equal(t, readLoggedCalls(t, x), want)
 }
 
@@ -243,7 +245,7 @@ func TestRetryRebuilt_RepeatsSearchOfNewFile(t *testing.T) {
 	check.NoError(t, x.RetryRebuilt(func() (err error) {
 		indexLedger(t, x, l)
 		if foundByAnotherSearch := page == nil; foundByAnotherSearch {
-			check.NoError(t, x.setAside())
+			check.ErrorIs(t, x.noteDamage(errUnreadableRow), ErrDamaged)
 		}
 		page, err = x.List(ctx, wire.CallQuery{})
 		return err
@@ -251,7 +253,47 @@ func TestRetryRebuilt_RepeatsSearchOfNewFile(t *testing.T) {
 	check.Equal(t, len(page.Calls), 1)
 }
 
-func TestCheckWeekly_RebuildsIndexThatLacksCall(t *testing.T) {
+func TestRetryRebuilt_ParallelSearchesKeepAllCalls(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "index")
+	x := mustOpen(t, path)
+	addLoggedCalls(t, x, 10)
+	check.NoError(t, x.Close())
+
+	// The flip is in free space, so every row is intact.
+	leaf := bytes.Index(check.Must(os.ReadFile(path)), []byte("make part7")) / 4096 * 4096
+	for range check.ByTier(5, 100) {
+		copied := filepath.Join(damage.Flip(path, leaf+100, 0).Apply(t), "index")
+		processes := []*Index{mustOpen(t, copied), mustOpen(t, copied)}
+
+		var searches sync.WaitGroup
+		for _, x := range slices.Repeat(processes, 3) {
+			searches.Go(func() {
+				var page *wire.CallPage
+				err := x.RetryRebuilt(func() (err error) {
+					page, err = x.List(t.Context(), wire.CallQuery{})
+					return err
+				})
+				if err != nil || len(page.Calls) != 10 {
+					t.Errorf("got %+v and the error %v, want 10 calls", page, err)
+				}
+			})
+		}
+		searches.Wait()
+
+		check.NoError(t, processes[0].Close(), processes[1].Close())
+		check.Equal(t, check.Must(os.Stat(copied)).Mode(), 0o600)
+		check.Equal(t, check.Must(filepath.Glob(copied+"-salvage*")), nil)
+	}
+}
+
+func TestRetryRebuilt_ReportsWhyFileCannotBeOpened(t *testing.T) {
+	x := newActiveIndex(t)
+	dir := filepath.Dir(x.path)
+	check.NoError(t, os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600))
+	check.ErrorIs(t, x.RetryRebuilt(func() error { return x.Check(t.Context(), nil) }), syscall.ENOTDIR)
+}
+
+func TestMaintain_RebuildsIndexThatLacksCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x, l := newActiveIndex(t), newAgingLedger(t)
 		l.openSession("s")
@@ -260,7 +302,7 @@ func TestCheckWeekly_RebuildsIndexThatLacksCall(t *testing.T) {
 
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		go x.CheckWeekly(ctx, l, slog.New(slog.DiscardHandler))
+		go x.Maintain(ctx, l, slog.New(slog.DiscardHandler))
 		countAfter := func(wait time.Duration) int {
 			<-time.After(wait)
 			synctest.Wait()
@@ -268,7 +310,7 @@ func TestCheckWeekly_RebuildsIndexThatLacksCall(t *testing.T) {
 			return len(check.Must(x.List(ctx, wire.CallQuery{})).Calls)
 		}
 
-		check.Equal(t, countAfter(checkPeriod), 1)
+		check.Equal(t, countAfter(checkDelay+checkPeriod), 1)
 		check.Equal(t, x.builds.Load(), 1)
 
 		check.Must(x.write.ExecContext(ctx, `DELETE FROM calls`))

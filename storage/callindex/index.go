@@ -96,8 +96,11 @@ type Index struct {
 	db     *sql.DB
 	packer packer
 
-	reading sync.RWMutex // shared by searches, and held after writing while the file is opened
-	builds  atomic.Int64 // counts how often the file was opened
+	reading  sync.RWMutex          // shared by searches, and held after writing while the file is opened
+	builds   atomic.Int64          // counts how often the file was opened
+	damage   atomic.Pointer[error] // what was found in the open file, or nil
+	rebuilt  chan error            // the cause of a rebuild, for [Index.Maintain]
+	checking atomic.Bool           // [Index.Check] reads the file
 
 	writing  sync.Mutex // held during a transaction
 	write    *sql.Conn
@@ -145,6 +148,7 @@ func newIndex(ctx context.Context, path string, db *sql.DB) (*Index, error) {
 
 	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
 	x.db = db
+	x.rebuilt = make(chan error, 1)
 	x.packer = newPacker()
 	x.offers.byIndex = map[int64]*entry.Entry{}
 	x.want = sync.OnceFunc(func() { close(x.wanted) })
@@ -191,33 +195,6 @@ func (x *Index) isFileReplaced() bool {
 	is, err := os.Stat(x.path)
 	was := x.file.Load()
 	return err != nil || was == nil || !os.SameFile(*was, is)
-}
-
-// open opens the file, and migrates or replaces it if necessary. The caller must hold writing.
-func (x *Index) open(ctx context.Context) error {
-	// A search that is still running would return its connection to the old file to the pool.
-	x.reading.Lock()
-	defer x.reading.Unlock()
-	x.builds.Add(1)
-	x.entries.Store(0)
-
-	err := x.connect(ctx)
-	if needsRebuild(err) {
-		err = x.migrate(ctx)
-	}
-	if needsRebuild(err) {
-		if err = x.setAside(); err == nil {
-			err = x.connect(ctx)
-		}
-	}
-	if err == nil {
-		err = x.salvage(ctx)
-	}
-
-	if err != nil {
-		x.file.Store(nil) // so that the next use tries again
-	}
-	return err
 }
 
 func (x *Index) disconnect() {
@@ -292,14 +269,14 @@ func (x *Index) runWrite(ctx context.Context, run func() error) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
 
-	if x.write == nil || x.isFileReplaced() {
+	if x.write == nil || x.mustReopen() {
 		if err := x.open(ctx); err != nil {
 			return err
 		}
 	}
 
 	if err := x.transact(ctx, run); err != nil {
-		return x.setAsideIfDamaged(err)
+		return x.noteDamage(err)
 	}
 
 	x.notifyChanged()
@@ -314,9 +291,9 @@ func (x *Index) notifyChanged() {
 	x.changed = make(chan struct{})
 }
 
-// recreateIfDeleted creates a new index if the file was deleted.
+// recreateIfDeleted creates a new index if the file was deleted or is damaged.
 func (x *Index) recreateIfDeleted(ctx context.Context) error {
-	if !x.isFileReplaced() {
+	if !x.mustReopen() {
 		return nil
 	}
 	return x.runWrite(ctx, func() error { return nil })

@@ -134,16 +134,6 @@ func (x *Index) EnableFollowing(ctx context.Context) error {
 	})
 }
 
-// IsFollowing reports whether somebody has needed the index, so that it reads the ledger.
-func (x *Index) IsFollowing() bool {
-	select {
-	case <-x.wanted:
-		return true
-	default:
-		return false
-	}
-}
-
 // A search waits for the index only briefly, and only if the index can catch up in that time.
 const (
 	awaitedMax   = 20_000 // entries
@@ -226,7 +216,7 @@ func (x *Index) indexNextBatch(ctx context.Context, l fsm.ViewOpener, last int64
 		more = next < size
 		return w.addBatch(view, batch, next)
 	})
-	if errors.Is(err, errOtherLedger) && x.isFileReplaced() {
+	if errors.Is(err, errOtherLedger) && x.mustReopen() {
 		return x.indexNextBatch(ctx, l, -1)
 	}
 	if err != nil {

@@ -222,8 +222,11 @@ func (x *Index) Shrink(ctx context.Context) error {
 	if x.write == nil {
 		return nil // the next transaction opens the file again
 	}
+	if x.checking.Load() {
+		return nil // waiting for that long read would stall all writes
+	}
 	if _, err := x.write.ExecContext(ctx, `PRAGMA wal_checkpoint(TRUNCATE)`); err != nil {
-		return fmt.Errorf("shrink the call index: %w", x.setAsideIfDamaged(err))
+		return fmt.Errorf("shrink the call index: %w", x.noteDamage(err))
 	}
 	return nil
 }

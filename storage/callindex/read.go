@@ -238,7 +238,7 @@ func (x *Index) queryRows(ctx context.Context, query string, args ...any) ([]*Ro
 	rows := make([]*Row, len(stored))
 	for i := range stored {
 		if rows[i], err = stored[i].complete(); err != nil {
-			return nil, x.setAsideIfDamaged(err)
+			return nil, x.noteDamage(err)
 		}
 	}
 	return rows, nil
@@ -264,7 +264,7 @@ func (x *Index) Describe(ctx context.Context, e *entry.Entry) (*wire.Call, error
 
 	row, err := stored.complete()
 	if err != nil {
-		return nil, x.setAsideIfDamaged(err)
+		return nil, x.noteDamage(err)
 	}
 	return &row.Call, row.ReadAttachments(x.attachmentReader(ctx))
 }
@@ -503,7 +503,7 @@ func (x *Index) queryNumber(ctx context.Context, query string, args ...any) (int
 func (x *Index) queryValue(ctx context.Context, into any, query string, args ...any) error {
 	x.reading.RLock()
 	defer x.reading.RUnlock()
-	return x.setAsideIfDamaged(x.db.QueryRowContext(ctx, query, args...).Scan(into))
+	return x.noteDamage(x.db.QueryRowContext(ctx, query, args...).Scan(into))
 }
 
 // queryAll runs a query and returns a value for each row. columns returns the fields of a value for the columns of the
@@ -535,7 +535,7 @@ func queryAll[T any](
 		err = ErrSlow
 	}
 	if err != nil {
-		return nil, fmt.Errorf("search calls: %w", x.setAsideIfDamaged(err))
+		return nil, fmt.Errorf("search calls: %w", x.noteDamage(err))
 	}
 	return list, nil
 }

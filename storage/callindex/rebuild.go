@@ -6,12 +6,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io/fs"
 
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
 
-// A damaged file is set aside, and the next use creates a new one. That begins with the intact calls of the machine's
+// The next use of a damaged file sets it aside, and creates a new one. That begins with the intact calls of the machine's
 // log, because a workstation has its older commands nowhere else. All other rows come from the sources again.
 
 // ErrDamaged indicates a damaged index. Its next use rebuilds it.
@@ -24,26 +24,65 @@ func needsRebuild(err error) bool {
 	return sqlindex.Unusable(err) || errors.Is(err, errUnreadableRow) || errors.Is(err, errOtherLedger)
 }
 
-// setAside moves the file away, unless another process has already replaced it.
-func (x *Index) setAside() error {
-	if x.path == "" || x.isFileReplaced() {
-		return nil
-	}
-	if err := sqlindex.SetAside(x.path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
-// setAsideIfDamaged moves the file away if an error shows that it is damaged.
-func (x *Index) setAsideIfDamaged(err error) error {
+// noteDamage makes the next use rebuild the index, if an error shows that it is damaged.
+func (x *Index) noteDamage(err error) error {
 	if !needsRebuild(err) {
 		return err
 	}
-	if failure := x.setAside(); failure != nil {
-		return fmt.Errorf("replace the damaged call index: %w", failure)
-	}
+	x.damage.Store(&err)
 	return fmt.Errorf("%w (%w)", ErrDamaged, err)
+}
+
+func (x *Index) mustReopen() bool {
+	return x.path != "" && (x.damage.Load() != nil || x.isFileReplaced())
+}
+
+// open opens the file, and migrates or replaces it if necessary. The caller must hold writing.
+func (x *Index) open(ctx context.Context) (err error) {
+	// A search that is still running would return its connection to the old file to the pool.
+	x.reading.Lock()
+	defer x.reading.Unlock()
+	x.entries.Store(0)
+
+	if x.path == "" {
+		return x.connect(ctx)
+	}
+	if err := x.openOrRebuild(ctx); err != nil {
+		x.file.Store(nil) // so that the next use tries again
+		return err
+	}
+
+	x.builds.Add(1)
+	return nil
+}
+
+func (x *Index) openOrRebuild(ctx context.Context) (err error) {
+	// No other process may use a new file before it has the salvaged calls.
+	lock, err := durable.LockAs(ctx, x.path+"-lock", durable.Exclusive, durable.LockPoll)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+
+	if damage := x.damage.Swap(nil); damage != nil && !x.isFileReplaced() {
+		err = *damage
+	} else if err = x.connect(ctx); needsRebuild(err) {
+		err = x.migrate(ctx)
+	}
+
+	if needsRebuild(err) {
+		select {
+		case x.rebuilt <- err:
+		default:
+		}
+		if err = sqlindex.SetAside(x.path); err == nil {
+			err = x.connect(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return x.salvage(ctx)
 }
 
 // RetryRebuilt calls search, which must bring the index up to date and then read it. It calls it again if the index
@@ -52,7 +91,11 @@ func (x *Index) RetryRebuilt(search func() error) error {
 	// One attempt finds the damage, the next creates the file, and the last reads it.
 	for range 3 {
 		build := x.builds.Load()
-		if err := search(); !errors.Is(err, ErrDamaged) && build == x.builds.Load() {
+		err := search()
+
+		cannotOpen := err != nil && x.file.Load() == nil
+		isSameFile := build == x.builds.Load() && !x.isFileReplaced()
+		if !errors.Is(err, ErrDamaged) && (isSameFile || cannotOpen) {
 			return err
 		}
 	}
@@ -64,12 +107,8 @@ func rowSum(packed []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, sqlindex.Checksum(packed))
 }
 
-// salvage copies the intact calls of the machine's log from the files that were set aside, and deletes those.
+// salvage copies the intact calls of the machine's log from a file that was set aside, and deletes that.
 func (x *Index) salvage(ctx context.Context) error {
-	if x.path == "" {
-		return nil
-	}
-
 	var batch []*Row
 	flush := func() error {
 		rows := batch
@@ -102,10 +141,10 @@ func (x *Index) salvage(ctx context.Context) error {
 
 // decodeLogged returns the call of the machine's log in the columns of any table, or nil if they have no intact one.
 func (x *Index) decodeLogged(columns [][]byte) *Row {
-	const callColumn, sumColumn = 4, 10
+	const callColumn, recordColumn, sumColumn = 4, 7, 10
 
 	hasSum := len(columns) == sumColumn+1 && bytes.Equal(columns[sumColumn], rowSum(columns[callColumn]))
-	isUnmigrated := len(columns) == sumColumn
+	isUnmigrated := len(columns) == sumColumn && len(columns[recordColumn]) > 0
 	if !hasSum && !isUnmigrated {
 		return nil
 	}

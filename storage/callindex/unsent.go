@@ -104,7 +104,7 @@ func (x *Index) ListUnsent(ctx context.Context, latestFirst bool, quiet time.Dur
 	for i := range found {
 		row, err := found[i].complete()
 		if err != nil {
-			return nil, x.setAsideIfDamaged(err)
+			return nil, x.noteDamage(err)
 		}
 		if err := row.ReadAttachments(x.attachmentReader(ctx)); err != nil {
 			return nil, err

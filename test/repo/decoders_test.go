@@ -74,7 +74,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 
 func TestDecoders_AllHaveFuzzTargets(t *testing.T) {
 	const folders = "agent|cmd/bizra|consensus|fsm|gossip|governance|guard/condition|guard/leaderanalysis|guard/origin|guard/secret|node|p2p|pci|" +
-		"protocol|sdk|storage/backup|storage/lake|storage/memoryindex|storage/userfile"
+		"protocol|sdk|storage/backup|storage/internal|storage/lake|storage/memoryindex|storage/userfile"
 
 	expectNone(t, unfuzzedDecoders(t, repository, "test/repo/testdata/decoders.md", folders))
 	root := plant(t, map[string]string{

@@ -2,62 +2,54 @@ package sqlindex
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
-	"strings"
 )
 
 // SQLite cannot reach the rows below a damaged interior page, or any row if the schema is damaged. So a salvage reads
 // each leaf page by itself.
 
-// A file that is set aside has the index's path with this suffix and a random text.
-const suffixAside = "-salvage-"
+const suffixAside = "-salvage"
 
-// SetAside renames the files of a damaged index, so that a new one can take its place. [Salvage] reads and deletes them.
+// SetAside renames the files of a damaged index, so that a new one can take its place. [Salvage] reads and deletes
+// them. The caller must keep other processes from opening the index until then.
 func SetAside(path string) error {
-	aside := path + suffixAside + rand.Text()
+	aside := path + suffixAside
+	if _, err := os.Lstat(aside); err == nil {
+		Remove(path) // it has only what an unfinished salvage has copied
+		return nil
+	}
 
-	// The database goes last, so that a crash leaves no orphaned log with old pages.
+	// The checksums go first, so that the index is still damaged after a crash. The database goes last, so that a crash
+	// leaves no orphaned log with old pages.
 	_ = os.Remove(path + suffixShared)
-	for _, suffix := range []string{suffixLog, suffixLog + suffixSums, suffixSums} {
+	for _, suffix := range []string{suffixSums, suffixLog + suffixSums, suffixLog} {
 		_ = os.Rename(path+suffix, aside+suffix) // there may be none
 	}
 	return os.Rename(path, aside)
 }
 
-// Salvage calls visit with the rows of all tables in the files that [SetAside] has renamed, and deletes the files if
-// finish then succeeds. It calls neither function if there are none.
+// Salvage calls visit with the rows of all tables in the file that [SetAside] has renamed, and deletes the file if
+// finish then succeeds. It calls neither function if there is none.
 //
 // A row is the bytes of its columns, and is valid during the call. It may be damaged or no row at all, so visit must
 // verify it. An outdated copy of a row may follow the current one.
 func Salvage(path string, visit func(columns [][]byte) error, finish func() error) error {
-	dir, name := filepath.Split(path)
-	files, err := os.ReadDir(dir + ".")
-	if err != nil {
+	aside := path + suffixAside
+	if _, err := os.Lstat(aside); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	if err := salvageFile(aside, visit); err != nil {
 		return err
 	}
-
-	for _, file := range files {
-		random, isAside := strings.CutPrefix(file.Name(), name+suffixAside)
-		if !isAside || strings.Contains(random, "-") {
-			continue
-		}
-
-		// Another process may have salvaged the file meanwhile.
-		aside := dir + file.Name()
-		if err := salvageFile(aside, visit); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		if err := finish(); err != nil {
-			return err
-		}
-		Remove(aside)
+	if err := finish(); err != nil {
+		return err
 	}
+	Remove(aside)
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 func writeTexts(t testing.TB, texts ...string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "x.db")
+	check.Must(Create(path))
 	db := check.Must(Open(path))
 	check.NoError(t, EnsureSchema(t.Context(), db, "CREATE TABLE t (number, text);", 1))
 	for i, text := range texts {

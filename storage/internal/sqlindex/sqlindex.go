@@ -25,8 +25,8 @@ var (
 	errInconsistent = errors.New("the integrity check failed")
 )
 
-// Create creates the file of an index if it is missing, and returns its identity. Call it before the first connection:
-// SQLite would create the file with a wider mode, and gives its other files the mode of this one.
+// Create creates the file of an index if it is missing, and returns its identity. Connections never do, because
+// SQLite would give it a wider mode. SQLite's other files get the mode of this one.
 func Create(path string) (fs.FileInfo, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) //nolint:gosec // the caller names the file
 	if err != nil {
@@ -34,6 +34,9 @@ func Create(path string) (fs.FileInfo, error) {
 	}
 
 	info, err := file.Stat()
+	if err == nil && info.Size() == 0 {
+		_ = os.Remove(path + suffixSums) // of a file that somebody has deleted
+	}
 	return info, errors.Join(err, file.Close())
 }
 
@@ -54,7 +57,7 @@ func Open(path string, pragmas ...string) (*sql.DB, error) {
 		return nil, err
 	}
 
-	settings := append([]string{"vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...)
+	settings := append([]string{"mode=rw&vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...)
 	return sql.Open("sqlite", "file:"+url.PathEscape(path)+"?"+strings.Join(settings, "&_pragma="))
 }
 
@@ -110,7 +113,7 @@ func Unusable(err error) bool {
 			return true
 		}
 	}
-	return errors.Is(err, errOtherVersion) || errors.Is(err, errInconsistent)
+	return errors.Is(err, errOtherVersion) || errors.Is(err, errInconsistent) || errors.Is(err, errNoOldFile)
 }
 
 // Remove deletes the files of an index. It ignores errors, because opening the index shows what is left.

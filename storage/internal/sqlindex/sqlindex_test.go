@@ -15,6 +15,9 @@ func TestOpen_AcceptsAnyPath(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
+		if _, err := Create(path); err != nil {
+			t.Fatal(err)
+		}
 		db, err := Open(path)
 		if err != nil {
 			t.Fatal(err)
@@ -22,7 +25,7 @@ func TestOpen_AcceptsAnyPath(t *testing.T) {
 
 		if err := EnsureSchema(t.Context(), db, "CREATE TABLE t (a);", 1); err != nil {
 			t.Errorf("write to %q: %v", path, err)
-		} else if _, err := os.Stat(path); err != nil {
+		} else if _, err := os.Stat(path + suffixLog); err != nil {
 			t.Errorf("%q was opened under another name: %v", path, err)
 		}
 		db.Close()

@@ -27,7 +27,10 @@ const (
 	suffixSums   = "-sums"
 )
 
-var errChecksum = errors.New("a page does not match its checksum")
+var (
+	errChecksum  = errors.New("a page does not match its checksum")
+	errNoOldFile = errors.New("the file is damaged, or from a later release")
+)
 
 // Checksum returns the CRC-32C of some bytes.
 func Checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
@@ -96,7 +99,7 @@ func AddChecksums(path string, version uint32) error {
 	pages := bufio.NewReaderSize(file, 256*pageBytes)
 	header, err := pages.Peek(headerBytes)
 	if err != nil || binary.BigEndian.Uint32(header[versionOffset:]) > version {
-		return errOtherVersion
+		return errNoOldFile
 	}
 
 	sums, err := openSums(path, false)

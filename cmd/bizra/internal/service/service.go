@@ -171,7 +171,7 @@ func (s *Service) startLedger(ctx context.Context) error {
 
 	// A voter checks the index itself.
 	s.run(func(ctx context.Context) error {
-		s.index.CheckWeekly(ctx, nil, s.cfg.Log)
+		s.index.Maintain(ctx, nil, s.cfg.Log)
 		return nil
 	})
 

@@ -218,11 +218,12 @@ func joinLedgerVerdict(writer *callindex.Writer, row *callindex.Row, line *store
 
 // addReport adds what a log line says about the approval and the result.
 func addReport(call *wire.Call, line *store.LogLine) {
-	call.Result = cmp.Or(line.Result, call.Result)
-	call.TookMillis = cmp.Or(line.Millis, call.TookMillis)
-	if line.Ran != nil {
+	// After a rebuild, a call already has what its lines say, and a second rewrite would drop the original command.
+	if line.Ran != nil && (call.Result != line.Result || call.Command != line.Ran.Command) {
 		addRewrite(call, line.Ran)
 	}
+	call.Result = cmp.Or(line.Result, call.Result)
+	call.TookMillis = cmp.Or(line.Millis, call.TookMillis)
 	call.Message = cmp.Or(call.Message, line.Error)
 
 	// The ledger may have been read first. Its counts and its signer stay, but it does not always name the person.
@@ -250,10 +251,7 @@ func addReport(call *wire.Call, line *store.LogLine) {
 
 // addRewrite makes a row describe the call that ran, and keeps the original command in its message.
 func addRewrite(call *wire.Call, ran *store.Rewrite) {
-	const differs = "The input that ran differs from the one that the guard checked."
-	if isReadAgain := strings.HasPrefix(call.Message, differs); !isReadAgain {
-		call.Message = differs
-	}
+	call.Message = "The input that ran differs from the one that the guard checked."
 	if call.Command != ran.Command {
 		call.Message += " The original was: " + call.Command
 	}
