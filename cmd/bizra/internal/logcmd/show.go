@@ -214,8 +214,8 @@ func (s *shownCall) writeTo(w io.Writer) {
 
 		// The log of this machine knows more about the tool than the index.
 		if fact.Label == describe.FactTool {
-			line("input", "%s", s.Input)
-			line("declared", "%s", s.Declared)
+			line("input", "%s", string(s.Input))
+			line("declared", "%s", string(s.Declared))
 			line("version", "%s", s.Definition)
 			s.writeModel(w, line)
 		}
