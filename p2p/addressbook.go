@@ -71,9 +71,12 @@ func (b *AddressBook) load() error {
 		return err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, BookBytesMax+1)) // parse refuses a longer file
+	data, err := io.ReadAll(io.LimitReader(f, BookBytesMax+1))
 	if err != nil {
 		return err
+	}
+	if len(data) > BookBytesMax {
+		return fmt.Errorf("the file exceeds the limit of %d bytes", BookBytesMax)
 	}
 	return b.parse(data)
 }
