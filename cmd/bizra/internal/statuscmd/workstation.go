@@ -119,7 +119,8 @@ func writeBacklog(line terminal.LineFunc, status *install.Status) {
 			format.Count(status.Refused, "record", "records"))
 	}
 	for _, path := range status.DamagedFiles {
-		line("damaged", "%s contains old commands and arguments that erasure cannot remove: delete it manually",
+		line("damaged", "%s may have the only copy of some records, and erasure cannot reach its arguments: "+
+			"move it to a safe place",
 			terminal.Escape(format.Tilde(path)))
 	}
 	if status.EmbeddingsDown {
