@@ -73,7 +73,7 @@ func followApprovalsGuide(t *testing.T, decide func(tour *hostsTour, approve hos
 
 	app := filepath.Join(tour.homes, "app")
 	if err := errors.Join(
-		os.CopyFS(app, os.DirFS("../../sdk/python/src")),
+		tour.installPythonSDK(app),
 		os.WriteFile(filepath.Join(app, "shop.py"), block("python"), 0o600),
 		os.WriteFile(filepath.Join(app, "policy.yaml"), block("yaml"), 0o600),
 		os.WriteFile(filepath.Join(app, "chat.py"), []byte(chatServer), 0o600),

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -189,8 +190,23 @@ func (h *hostsTour) command(host, line string) *exec.Cmd {
 
 	command := h.network.Host(host).Command("bash", "-c", line)
 	command.Dir = home
-	command.Env = append([]string{"HOME=" + home, "TERM=dumb", "PATH=" + h.programs + ":/usr/bin:/bin"}, h.settings...)
+	path := h.programs + ":" + h.homes + ":/usr/bin:/bin"
+	command.Env = append([]string{"HOME=" + home, "TERM=dumb", "PATH=" + path}, h.settings...)
 	return command
+}
+
+// installPythonSDK copies the SDK into dir, and gives all hosts the developer's Python. The system's may be too old.
+func (h *hostsTour) installPythonSDK(dir string) error {
+	// A version manager's python3 is a script whose choice depends on the directory.
+	python, err := exec.CommandContext(h.t.Context(), "python3", "-c", "import sys; print(sys.executable)").Output()
+	if err != nil {
+		return fmt.Errorf("find Python: %w", err)
+	}
+
+	return errors.Join(
+		os.Symlink(strings.TrimSpace(string(python)), filepath.Join(h.homes, "python3")),
+		os.CopyFS(dir, os.DirFS("../../sdk/python/src")),
+	)
 }
 
 func (h *hostsTour) start(step hostStep) *hostWindow {

@@ -55,7 +55,7 @@ with bizra.session("ticket-7"):
 func TestGuides_Patterns(t *testing.T) {
 	tour := newHostsTour(t)
 	if err := errors.Join(
-		os.CopyFS(tour.homes, os.DirFS("../../sdk/python/src")),
+		tour.installPythonSDK(tour.homes),
 		os.WriteFile(filepath.Join(tour.homes, "agent"), []byte(injectedAgent), 0o600),
 		os.WriteFile(filepath.Join(tour.homes, "container.py"), []byte(injectedContainer), 0o600),
 	); err != nil {

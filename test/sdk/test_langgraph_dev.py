@@ -5,7 +5,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 from pathlib import Path
 
 import httpx
@@ -46,7 +45,6 @@ graph = create_agent(Model(messages=iter([call, "done"])), tools, system_prompt=
 """
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="the server needs Python 3.11")
 def test_a_run_pauses_and_resumes(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(GRAPH)
     (tmp_path / "langgraph.json").write_text(json.dumps({"dependencies": ["."], "graphs": {"shop": "./shop.py:graph"}}))

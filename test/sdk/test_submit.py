@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -322,7 +322,7 @@ def test_the_worked_example_is_accepted(region: Region, monkeypatch: pytest.Monk
     policy = httpx.get(region.url + "/v1/policy").json()
 
     envelope = json.loads(block(ENVELOPE, "A worked example", "json wire"))
-    envelope["timestamp"] = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+    envelope["timestamp"] = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     envelope["payload"] |= {"policy_hash": policy["policy_hash"], "state_hash": policy["document_digest"]}
     signature = key.sign(bytes.fromhex(envelope_digest(envelope)))
     envelope["signature"] = {"algorithm": "ed25519", "signed_fields": SIGNED_FIELDS, "value": signature}

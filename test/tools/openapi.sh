@@ -2,7 +2,7 @@
 # Sends random requests to a running node and compares its answers with openapi.json, with schemathesis.
 # usage: test/tools/openapi.sh [OPTION...]     options of `schemathesis run`, such as --seed 2 or --max-time 600
 #
-# Needs Python 3.10 or later. Installs schemathesis into bin/schemathesis if it is missing.
+# Needs Python 3.14 or later. Installs schemathesis into bin/schemathesis if it is missing.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 version=4.32.5

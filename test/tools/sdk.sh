@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Checks and tests the SDKs and `bizra mcp` with the real frameworks. It installs them into bin/sdk and two folders node_modules.
-# usage: test/tools/sdk.sh [python|main]     (PYTHON=python3.10 chooses the interpreter)
+# usage: test/tools/sdk.sh [python|main]     (PYTHON=python3.15 chooses the interpreter)
 #   python  only the tests of sdk/python
 #   main    those and the tests of sdk/typescript
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 python=${PYTHON:-python3}
-if ! "$python" -c 'import ensurepip, sys; assert sys.version_info >= (3, 10)' 2>/dev/null; then
-	echo "the SDKs' tests need Python 3.10 or newer with venv: apt-get install python3-venv" >&2
+if ! "$python" -c 'import ensurepip, sys; assert sys.version_info >= (3, 14)' 2>/dev/null; then
+	echo "the SDKs' tests need Python 3.14 or newer, with venv" >&2
 	exit 1
 fi
 venv=$PWD/bin/sdk/$("$python" -c 'import platform; print(platform.python_version())')

@@ -4,12 +4,10 @@ import asyncio
 import copy
 import json
 import os
-import sys
 
 import agents
 import claude_agent_sdk as claude
 import pydantic_ai
-import pytest
 import stand_in
 from agents.testing import ScriptedModel, assistant_message, function_call
 from langchain.agents import create_agent
@@ -32,7 +30,6 @@ import bizra.pydantic_ai
 
 agents.set_tracing_disabled(True)
 
-NEEDS_311 = pytest.mark.skipif(sys.version_info < (3, 11), reason="LangGraph cannot pause an async graph there")
 
 
 def function(shop):

@@ -19,7 +19,7 @@ import pytest
 import stand_in
 from agents.mcp import MCPServerStdio
 from agents.testing import ScriptedModel, assistant_message, function_call
-from drivers import NEEDS_311, ChatModel
+from drivers import ChatModel
 from langchain.agents import create_agent
 from langchain.agents.middleware import HumanInTheLoopMiddleware, ToolRetryMiddleware
 from langchain_core.messages import AIMessage
@@ -209,7 +209,7 @@ def edit(name, arguments):
     return {"type": "edit", "edited_action": {"name": name, "args": arguments}}
 
 
-@pytest.mark.parametrize("asynchronous", [False, pytest.param(True, marks=NEEDS_311)])
+@pytest.mark.parametrize("asynchronous", [False, True])
 def test_langchain_runs_an_edited_call_and_revokes_the_original(asynchronous):
     run = EditedRun(asynchronous=asynchronous)
     run.sign()

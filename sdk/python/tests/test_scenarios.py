@@ -6,7 +6,6 @@ import functools
 import json
 import re
 import subprocess
-import sys
 import uuid
 import zlib
 from decimal import Decimal
@@ -14,7 +13,6 @@ from pathlib import Path
 
 import drivers
 import pytest
-from drivers import NEEDS_311
 from workstation import check_proof, recorded, results
 
 import bizra
@@ -23,16 +21,13 @@ from bizra._guard import guard
 ROOT = Path(__file__).parents[3]
 TABLE = json.loads((ROOT / "test/sdk/scenarios.json").read_text())
 SCENARIOS = TABLE["scenarios"]
-[SHARED_PAUSE] = [scenario for scenario in SCENARIOS if "shares the first pause" in scenario["name"]]
 
 ADAPTERS = [
     pytest.param("function", drivers.function, id="decorator"),
     pytest.param("langchain", drivers.langchain, id="langchain"),
-    pytest.param("langchain", functools.partial(drivers.langchain, asynchronous=True), id="langchain-async", marks=NEEDS_311),
+    pytest.param("langchain", functools.partial(drivers.langchain, asynchronous=True), id="langchain-async"),
     pytest.param("langgraph", functools.partial(drivers.langchain, graph=True), id="langgraph"),
-    pytest.param(
-        "langgraph", functools.partial(drivers.langchain, graph=True, asynchronous=True), id="langgraph-async", marks=NEEDS_311
-    ),
+    pytest.param("langgraph", functools.partial(drivers.langchain, graph=True, asynchronous=True), id="langgraph-async"),
     pytest.param("pydantic-ai", drivers.pydantic, id="pydantic-ai"),
     pytest.param("openai-agents", drivers.openai_agents, id="openai-agents"),
     pytest.param("openai-agents", functools.partial(drivers.openai_agents, streamed=True), id="openai-agents-streamed"),
@@ -124,13 +119,6 @@ def cut_off(cut):
 def test_scenario(adapter, drive, scenario, tmp_path, monkeypatch):
     if exception := scenario.get("except", {}).get(adapter):
         scenario = scenario | (exception.get("instead") or pytest.skip(exception["why"]))
-
-    # Pydantic AI 2.54 is the last version for Python 3.10. It drops the metadata of a tool's own pause, so the approval ID
-    # arrives in a second one.
-    if adapter == "pydantic-ai" and scenario.get("kind") == "asks" and sys.version_info < (3, 11):
-        scenario = scenario | {"runs": [{"calls": [900], "pauses": ["own 900 yes", "900 sign yes"]}], "ran": [900]}
-        if scenario["name"] != SHARED_PAUSE["name"]:
-            pytest.skip("this version needs two pauses")
 
     monkeypatch.chdir(tmp_path)  # an approval is for one directory
 

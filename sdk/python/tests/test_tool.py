@@ -110,7 +110,7 @@ def test_every_kind_of_function_keeps_its_behavior():
         running = asyncio.ensure_future(hang())
         running.add_done_callback(lambda _: started.set())  # a denied call must fail the test, not block it
         await started.wait()
-        with pytest.raises(asyncio.TimeoutError):
+        with pytest.raises(TimeoutError):
             await asyncio.wait_for(running, 0)
 
     assert str(inspect.signature(Shop().method)) == "(order: str, *, count: int = 2) -> int" and Shop.method.__doc__ == "Counts."
@@ -385,6 +385,17 @@ def test_the_call_after_a_crash_starts_another_child():
     with pytest.raises(ConnectionError):
         crashed.ask({}).result()
     assert look(1) == 1 and guard.running is not crashed
+
+
+def test_an_annotation_may_name_a_class_that_is_defined_later():
+    @bizra.tool("reads")
+    def look(order: str) -> Order:
+        return Order(order)
+
+    class Order(str):
+        pass
+
+    assert look("A-1") == "A-1"
 
 
 def test_a_short_script_that_forks_loses_no_record():

@@ -83,7 +83,7 @@ class Guarded:
     declaration: Declaration
     defaults: Message
     # The calls that an adapter has judged and that another task will run, by their id.
-    admitted: dict[str, "Call"] = dataclasses.field(default_factory=dict)
+    admitted: dict[str, Call] = dataclasses.field(default_factory=dict)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -123,7 +123,7 @@ _running: ContextVar[RunningCall | None] = ContextVar("bizra.running", default=N
 _context: ContextVar[object] = ContextVar("bizra.context", default=None)
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
 judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
-enclosing: ContextVar["Call | None"] = ContextVar("bizra.enclosing", default=None)  # the adapter's call that is running
+enclosing: ContextVar[Call | None] = ContextVar("bizra.enclosing", default=None)  # the adapter's call that is running
 
 
 @contextlib.contextmanager
@@ -249,7 +249,7 @@ class Call:
         await self._aask("rejected")
         return self.denial or Denied("The application rejected this call.")
 
-    def has_arguments_of(self, other: "Call") -> bool:
+    def has_arguments_of(self, other: Call) -> bool:
         return bool(plain(self.arguments, exact=False) == plain(other.arguments, exact=False))
 
     @property
@@ -285,7 +285,7 @@ class Call:
             answer = child.ask(self._request(flag))
             try:
                 return self._accept(await asyncio.wait_for(asyncio.wrap_future(answer), child.timeout))
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 raise ConnectionError(child.give_up()) from None
             except asyncio.CancelledError:
                 answer.add_done_callback(self._abandon_if_allowed)
@@ -310,7 +310,7 @@ class Call:
                 "@bizra.tool, which runs in the tool's activity."
             ) from error
 
-    def _abandon_if_allowed(self, answer: "concurrent.futures.Future[Message]") -> None:
+    def _abandon_if_allowed(self, answer: concurrent.futures.Future[Message]) -> None:
         if not answer.exception() and answer.result().get("decision") == "allow":
             self.abandon("it was canceled")
 
@@ -366,7 +366,7 @@ class Call:
             self.denial.__cause__ = error
 
     @contextlib.contextmanager
-    def running(self) -> Iterator["Call"]:
+    def running(self) -> Iterator[Call]:
         """Raises the denial, if any. Otherwise records `output`, `error` or the exception raised in the block."""
         if self.denial:
             raise self.denial

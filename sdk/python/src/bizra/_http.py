@@ -12,14 +12,12 @@ import time
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
 from functools import update_wrapper
-from typing import Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, NamedTuple, overload
 
 import httpx
 
 from ._canonical import Object
 
-P = ParamSpec("P")
-T = TypeVar("T")
 _ANSWER_BYTES_MAX = 8 << 20
 _ACCESS_ENDED = "urn:bizra:problem:access-ended"
 
@@ -69,7 +67,8 @@ class Answer(NamedTuple):
         return Pruned(message, problem.get("first_entry", 0)) if self.status == 410 else Error(message, self.status)
 
 
-Steps = Generator[tuple[str, Object] | float | Callable[[], Any], Any, T]  # a request is a node and the arguments for httpx
+# A request is a node and the arguments for httpx.
+type Steps[T] = Generator[tuple[str, Object] | float | Callable[[], Any], Any, T]
 
 
 class Nodes:
@@ -124,7 +123,7 @@ def _grow(body: bytearray, chunk: bytes) -> None:
 
 
 class Blocking(Nodes):
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         answer = None
         while True:
             try:
@@ -150,7 +149,7 @@ class Blocking(Nodes):
 
 
 class Awaiting(Nodes):
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         answer = None
         while True:
             try:
@@ -173,7 +172,7 @@ class Awaiting(Nodes):
             return Answer(0, repr(error).encode())
 
 
-class operation(Generic[P, T]):
+class operation[**P, T]:
     """Makes a method of a generator. It blocks or returns a coroutine, as its client does."""
 
     def __init__(self, steps: Callable[Concatenate[Any, P], Steps[T]]) -> None:

@@ -22,7 +22,7 @@ class Key:
         self.public = bytes(self._key.verify_key).hex()
 
     @classmethod
-    def load(cls, path: str | os.PathLike[str]) -> "Key":
+    def load(cls, path: str | os.PathLike[str]) -> Key:
         """Loads a key created by `bizra keygen`, `ssh-keygen` or `openssl genpkey`."""
         with open(path, "rb") as file:
             need(not os.fstat(file.fileno()).st_mode & 0o077, f"{path} is accessible by other users: run `chmod 600` on it")

@@ -48,7 +48,7 @@ def _is_equal(a: Any, b: Any) -> bool:
     if type(a) is dict and type(b) is dict:
         return a.keys() == b.keys() and all(_is_equal(a[name], b[name]) for name in a)
     if type(a) is list and type(b) is list:
-        return len(a) == len(b) and all(map(_is_equal, a, b))
+        return len(a) == len(b) and all(map(_is_equal, a, b, strict=True))
     if {type(a), type(b)} <= {int, Number}:
         try:
             return Decimal(canonical(a).decode()) == Decimal(canonical(b).decode())

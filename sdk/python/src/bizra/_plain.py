@@ -105,7 +105,7 @@ def as_given(value: Any, written: Any) -> Any:
         return {name: as_given(member, _member(written, name)) for name, member in value.items()}
     if isinstance(value, list | tuple):
         items = written if isinstance(written, list) and len(written) == len(value) else [None] * len(value)
-        return list(map(as_given, value, items))
+        return list(map(as_given, value, items, strict=True))
     if hasattr(type(value), "get_secret_value"):  # its text is a row of asterisks
         return value.get_secret_value()
     return written if isinstance(value, Iterator) and written is not None else value

@@ -86,7 +86,7 @@ class Relay:
             _end(process)
 
 
-def _end(process: "subprocess.Popen[bytes]") -> None:
+def _end(process: subprocess.Popen[bytes]) -> None:
     cast(IO[bytes], process.stdin).close()
     with contextlib.suppress(subprocess.TimeoutExpired):  # a forked process still has the pipe
         process.wait(_CLOSE_SECONDS)

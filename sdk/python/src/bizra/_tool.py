@@ -1,5 +1,6 @@
 """The decorator that governs a function."""
 
+import annotationlib
 import contextlib
 import functools
 import inspect
@@ -8,25 +9,23 @@ import time
 import weakref
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping
-from typing import Any, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 from ._call import Call, Declaration, Does, Guarded, Kind, judged, log, poll_delays
 from ._guard import Message
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 ITEMS_MAX = 1000  # the record of a generator has its last items
 # Frameworks pass these to a tool. They are not the model's arguments, and they differ in each run.
 CONTEXTS = {"RunContext", "RunContextWrapper", "ToolContext", "ToolRuntime"}
 
 # The decorated functions by name, for a framework that does not show a tool's function.
-by_name: "weakref.WeakValueDictionary[str, Callable[..., Any]]" = weakref.WeakValueDictionary()
+by_name: weakref.WeakValueDictionary[str, Callable[..., Any]] = weakref.WeakValueDictionary()
 
 
 @overload
-def tool(does: F, /) -> F: ...
+def tool[F: Callable[..., Any]](does: F, /) -> F: ...
 @overload
-def tool(
+def tool[F: Callable[..., Any]](
     does: Does | None = None,
     /,
     *,
@@ -50,7 +49,9 @@ class Gate:
     """Guards one function. `wrapper` is the same kind of callable as the function, because frameworks inspect it."""
 
     def __init__(self, function: Callable[..., Any], name: str, declaration: Declaration, wait: float) -> None:
-        self.function, self.name, self.wait, self.signature = function, name, wait, inspect.signature(function)
+        self.function, self.name, self.wait = function, name, wait
+        # An annotation may name a class that is defined later, or imported only for type checkers.
+        self.signature = inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
         defaults = {p.name: p.default for p in self.signature.parameters.values() if p.default is not p.empty}
         # A Pydantic `Field` is no value. The framework that validates the call replaces it.
         self.guarded = Guarded(declaration, {n: v for n, v in defaults.items() if type(v).__name__ != "FieldInfo"})
@@ -80,7 +81,7 @@ class Gate:
                 return placeholder
         return None
 
-    def _pauses(self, call: Call) -> Generator[float, None, None]:
+    def _pauses(self, call: Call) -> Generator[float]:
         """Yields the seconds to sleep before each further attempt."""
         deadline = time.monotonic() + self.wait
         if self.wait and call.pending:

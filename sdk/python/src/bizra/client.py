@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
@@ -289,7 +289,7 @@ class _Operations(Nodes):
         envelope: Object = {
             "version": "1.0.0",
             "envelope_id": str(uuid.uuid4()),
-            "timestamp": datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
+            "timestamp": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
             "nonce": secrets.token_hex(32),
             "sender": {"agent_type": self._type, "agent_id": self.agent_id, "public_key": self.key.public},
             "payload": {"action": action, "data": data, "policy_hash": policy["policy_hash"], "state_hash": state_hash},
@@ -504,7 +504,7 @@ class _Operations(Nodes):
 class Client(_Operations, Blocking):
     """An agent's connection to a region. Safe for use from multiple threads."""
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         self._run(self._connect())
         return self
 
@@ -522,7 +522,7 @@ class Client(_Operations, Blocking):
 class AsyncClient(_Operations, Awaiting):
     """The async version of Client."""
 
-    async def __aenter__(self) -> "AsyncClient":
+    async def __aenter__(self) -> AsyncClient:
         await self._run(self._connect())
         return self
 

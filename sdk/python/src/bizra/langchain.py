@@ -85,7 +85,7 @@ class Govern(AgentMiddleware[Any, Any]):
 
     def _proposed(self, request: Any, response: Any, asynchronous: bool = False) -> list[tuple[AIMessage, Any, Call]]:
         """Returns the calls in a model's response, if the graph can be resumed."""
-        config = _config()
+        config = get_config()
         if request.system_message:
             note_prompts([request.system_message.content], _thread(config))
         if not _thread(config):
@@ -105,9 +105,9 @@ class Govern(AgentMiddleware[Any, Any]):
         filed, results = _last_step(request.state)
         tools = _by_name(request.tools)
         failed = [filed[m.tool_call_id] for m in results if m.status == "error" and m.tool_call_id in filed]
-        return [self._call(written, tools.get(written["name"]), _config(), request.state) for written in failed]
+        return [self._call(written, tools.get(written["name"]), get_config(), request.state) for written in failed]
 
-    def _replaced(self, pause: "_Pause", call: Call) -> list[Call]:
+    def _replaced(self, pause: _Pause, call: Call) -> list[Call]:
         """Returns the earlier versions of a call that the application has edited. Each may have an approval."""
         request = pause.request
         config, state = request.runtime.config, request.state
@@ -166,13 +166,6 @@ def _edited_call(answer: Any) -> dict[str, Any] | None:
         case {"type": "edit", "edited_action": {"name": str(name), "args": dict(arguments)}}:
             return {"name": name, "args": arguments}
     return None
-
-
-def _config() -> RunnableConfig:
-    try:
-        return get_config()
-    except RuntimeError:  # an async graph has no config before Python 3.11
-        return {}
 
 
 def _thread(config: RunnableConfig) -> str:

@@ -4,7 +4,7 @@ import copy
 import functools
 import json
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from agents import Agent, FunctionTool, FunctionToolResult, RunContextWrapper, Tool, ToolApprovalItem
 from agents._tool_identity import get_function_tool_lookup_key_for_tool, get_tool_call_namespace
@@ -22,10 +22,8 @@ from ._call import Call, Declarations, not_guarded, note_prompts
 from ._guard import Message
 from ._plain import as_validated
 
-A = TypeVar("A", bound=Agent[Any])
 
-
-def govern(agent: A, declarations: Declarations | None = None) -> A:
+def govern[A: Agent[Any]](agent: A, declarations: Declarations | None = None) -> A:
     """Modifies the agent in place and returns it. Guards its functions, MCP servers, handoffs, agents as tools and clones."""
     base: Any = type(agent)
     if hasattr(base, "_bizra_governs"):

@@ -8,19 +8,18 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import comb
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .client import Client, Error, Receipt
 
 __all__ = ["Conclusion", "think"]
 
-T = TypeVar("T")
 _IHSAN_MIN = 0.95
 _THOUGHTS_MAX = 63  # a session has at most 64 tips, and the start is one
 
 
 @dataclass(frozen=True)
-class Conclusion(Generic[T]):
+class Conclusion[T]:
     """The result of a search. Truthy only if the search converged."""
 
     thought: T | None  # the best one, or None if none had an answer
@@ -37,7 +36,7 @@ class Conclusion(Generic[T]):
         return _summary(self.converged, self.thoughts, self.ihsan)
 
 
-def think(
+def think[T](
     client: Client,
     start: Receipt,
     propose: Callable[[T | None], T | None],
@@ -94,7 +93,7 @@ def _summary(converged: bool, thoughts: int, ihsan: float) -> str:
 
 
 @dataclass(eq=False)
-class _Candidate(Generic[T]):
+class _Candidate[T]:
     """A thought, and the equal ones that were merged with it."""
 
     thought: T
@@ -106,7 +105,7 @@ class _Candidate(Generic[T]):
 
 
 @dataclass
-class _Search(Generic[T]):
+class _Search[T]:
     client: Client
     start: Receipt
     propose: Callable[[T | None], T | None]
