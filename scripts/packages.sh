@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 go=${GO:-go}
 
 if [ "$1" != wheel ]; then
-	command -v npm >/dev/null || { echo "npm is missing: install Node.js 20 or newer" >&2 && exit 1; }
+	command -v npm >/dev/null || { echo "npm is missing: install Node.js 26 or newer" >&2 && exit 1; }
 	if ! cmp -s sdk/typescript/{package-lock.json,node_modules/.installed}; then
 		npm ci --prefix sdk/typescript --ignore-scripts --no-audit --no-fund --loglevel error
 		cp sdk/typescript/{package-lock.json,node_modules/.installed}

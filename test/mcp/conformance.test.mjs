@@ -29,7 +29,7 @@ const CLIENT_SCENARIOS = {
 // suite runs the suite, and returns its checks by name. Of several with one name, a success counts last.
 async function suite(...args) {
   const folder = mkdtempSync(`${homedir()}/results-`);
-  await once(spawn("node", [here("suite.mjs"), ...args, "--output-dir", folder], { stdio: "ignore" }), "close");
+  await once(spawn(here("node_modules/.bin/conformance"), [...args, "--output-dir", folder], { stdio: "ignore" }), "close");
 
   const checks = {};
   for (const run of readdirSync(folder)) {

@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 if ! command -v npm >/dev/null || ! command -v chromium >/dev/null && ! command -v google-chrome >/dev/null; then
-	echo "the browser tests need chromium (or google-chrome) and npm: apt-get install chromium npm" >&2
+	echo "the browser tests need chromium (or google-chrome), and Node.js 26 with npm" >&2
 	exit 1
 fi
 mkdir -p bin/browser

@@ -4,6 +4,7 @@ import { execFile } from "node:child_process";
 import { mkdtempSync, readFileSync, realpathSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
 import { promisify } from "node:util";
 import { close } from "bizra";
 import { verify } from "bizra/verify";
@@ -21,16 +22,13 @@ export function newFolder() {
   return process.cwd();
 }
 
-// Node 20 cannot read SQLite.
-const printLog = `import sqlite3, sys
-for (line,) in sqlite3.connect(f"file:{sys.argv[1]}?mode=ro", uri=True).execute("SELECT line FROM log ORDER BY position"): print(line)`;
-
 /** Returns the calls of this folder in the user's log. */
 export async function records() {
   await close();
   const calls = new Map();
-  const { stdout } = await run("python3", ["-c", printLog, join(homedir(), ".bizra/calls.db")], { maxBuffer: Infinity });
-  for (const line of stdout.split("\n").filter(Boolean).map(JSON.parse)) {
+  using log = new DatabaseSync(join(homedir(), ".bizra/calls.db"), { readOnly: true, timeout: 5000 });
+  for (const row of log.prepare("SELECT line FROM log ORDER BY position").all()) {
+    const line = JSON.parse(row.line);
     calls.set(line.id, { ...calls.get(line.id), ...line });
   }
   return [...calls.values()].filter((call) => call.dir === process.cwd());
