@@ -31,7 +31,7 @@ jobs:
       - &go
         uses: actions/setup-go@v5
         with:
-          go-version: "1.26.x"
+          go-version: "1.27.x"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: bash .ci/run modules lint docs
@@ -44,7 +44,7 @@ jobs:
         include:
           - {name: unit and end to end, steps: test-e2e}
           - {name: races and fuzzing, steps: check-race-core check-fuzz-five}
-          - {name: SDKs and MCP, steps: test-sdk check-old-python check-mcp}
+          - {name: SDKs and MCP, steps: test-sdk check-mcp}
           - {name: coverage of 90 %, steps: check-cover}
           - {name: "FATE, SNR and Gini gates", steps: check-gates}
     runs-on: ubuntu-latest
@@ -52,12 +52,14 @@ jobs:
     steps:
       - *checkout
       - *go
-      - if: contains(matrix.steps, 'test-sdk')
+      - &python
         uses: actions/setup-python@v5
         with:
-          python-version: | # the last one is python3
-            3.10
-            3.13
+          python-version-file: .python-version
+      - &node
+        uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: bash .ci/run ${{ matrix.steps }}
 
   build:
@@ -111,4 +113,10 @@ jobs:
     steps:
       - *checkout
       - *go
+      - *python
+      - *node
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
       - run: bash .ci/run test-all

@@ -25,9 +25,15 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26.x" # the oldest version that go.mod allows has known vulnerabilities
+          go-version: "1.27.x" # the latest patch release, for its security fixes
           check-latest: true
           cache: false # a release does not depend on what other runs left
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: make check-vuln
       - uses: docker/setup-qemu-action@v3
       - uses: docker/setup-buildx-action@v3

@@ -1,17 +1,20 @@
 #!/usr/bin/env bash
 # Installs each part of a release on an empty Debian of its own, which has no Go, no source and no network.
 # inside.sh says what happens there. `make check-release` first builds dist/ and the images.
-# usage: test/release/check.sh [PART…]     needs root, debootstrap, systemd-nspawn, buildah, pip and npm
+# usage: test/release/check.sh [PART…]     needs root, debootstrap, systemd-nspawn, buildah, micromamba, pip and npm
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 [ "$EUID" = 0 ] || { echo "this check starts containers: run it as root" >&2 && exit 2; }
 [ $# -gt 0 ] || set -- archive deb rpm wheel npm images
 
-suite=trixie python=3.13 # Debian 13, and the version of its Python
+suite=trixie # Debian 13
+python=$(cat .python-version)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/bizra/release
 
 # What each part adds to the smallest Debian: only what its user must have anyway.
-declare -A needs=([archive]='' [deb]='systemd dbus sudo openssl' [rpm]=rpm [wheel]=python3-venv [npm]=npm [images]='podman crun uidmap')
+declare -A needs=([archive]='' [deb]='systemd dbus sudo openssl' [rpm]=rpm [wheel]='' [npm]='' [images]='podman crun uidmap')
+# Debian's Python and Node.js are too old for the SDKs, so these come from conda-forge.
+declare -A runtimes=([wheel]=python=$python [npm]=nodejs=26)
 
 # The containers see this folder as /release.
 files=$(mktemp -d)
@@ -41,6 +44,12 @@ prepare() {
 	cp -a "$cache/$suite" "$new"
 	container "$new" --bind-ro /etc/hosts --setenv DEBIAN_FRONTEND=noninteractive \
 		sh -ec "apt-get install -qq --no-install-recommends -o Dpkg::Options::=--force-unsafe-io ${needs[$1]} >/dev/null"
+
+	if [ -v "runtimes[$1]" ]; then
+		micromamba create --yes --quiet --prefix "$new/opt/runtime" --relocate-prefix /opt/runtime \
+			--override-channels --channel conda-forge "${runtimes[$1]}"
+		container "$new" sh -c 'ln -s /opt/runtime/bin/* /usr/local/bin'
+	fi
 
 	# Our package recommends this one, and is installed without a network.
 	[ "$1" != deb ] || container "$new" --bind-ro /etc/hosts apt-get install -qq --download-only ca-certificates

@@ -71,10 +71,6 @@ modules) ## Test the other modules, which compile Iceberg, etcd, CometBFT, Prome
 	"$GO" test -C deploy/monitoring -vet off "${test_flags[@]}" ./...
 	"$GO" test -C test/e2e/services -vet off "${test_flags[@]}" ./...
 	;;
-old-python) ## Test the Python SDK on Python 3.10, the oldest supported version, if installed
-	export PYTHON=python3.10 PYENV_VERSION=3.10
-	if "$PYTHON" --version 2>/dev/null; then make build && test/tools/sdk.sh python; else echo "NOT tested: there is no $PYTHON"; fi
-	;;
 race) ## Test the concurrent packages with the race detector (requires a C compiler); FLAGS=./p2p selects packages
 	[ $# -gt 0 ] || set -- ./p2p/... ./consensus/{region,voters,submit,follow,readreplica,readindex,attester} ./gossip/... \
 		./node ./node/{anchor,api,integration} ./sdk/go/{client,connect} ./cmd/bizra/internal/service \
@@ -238,7 +234,7 @@ quota) ## Turn licenses into resource quotas with a real region and Kubernetes A
 	build
 	test/kubernetes/quota.sh
 	;;
-release) ## Build a release for this machine, install each artifact on a clean Debian system, and test it as an unprivileged user (requires root, debootstrap, systemd-nspawn, buildah, pip and npm); FLAGS='deb wheel' runs a subset
+release) ## Build a release for this machine, install each artifact on a clean Debian system, and test it as an unprivileged user (requires root, debootstrap, systemd-nspawn, buildah, micromamba, pip and npm); FLAGS='deb wheel' runs a subset
 	make --no-print-directory release image PLATFORMS="linux/$("$GO" env GOARCH)"
 	test/release/check.sh "$@"
 	;;
