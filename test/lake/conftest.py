@@ -71,11 +71,13 @@ def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], 
     settings = dict(re.findall(r"--conf ([^=]+)=(\S+)", GUIDE))
     runtime = next(jar for jar in JARS if "spark-runtime" in jar.name)
     assert runtime.stem in GUIDE.replace("2.13:", "2.13-"), "the guide and pom.xml name different runtimes"
+    class_path = ":".join(str(jar) for jar in JARS if jar == runtime or "hadoop-client" in jar.name)
+    java_options = "-XX:TieredStopAtLevel=1 --sun-misc-unsafe-memory-access=allow"  # Arrow needs Unsafe
     os.environ.update(SPARK_LOCAL_IP="127.0.0.1", TZ="UTC")
     time.tzset()
     session = SparkSession.builder.master("local[2]").config(map={
-        "spark.driver.extraClassPath": str(runtime), "spark.sql.extensions": settings.pop("spark.sql.extensions"),
-        "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1", "spark.ui.enabled": "false",
+        "spark.driver.extraClassPath": class_path, "spark.sql.extensions": settings.pop("spark.sql.extensions"),
+        "spark.driver.extraJavaOptions": java_options, "spark.ui.enabled": "false",
         "spark.sql.shuffle.partitions": "2", "spark.sql.warehouse.dir": str(tmp_path_factory.mktemp("spark")),
     }).getOrCreate()  # fmt: skip
 
@@ -166,7 +168,7 @@ def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     folder, ports = tmp_path_factory.mktemp("s3"), free_ports(8)
     names = [f"-{part}.port{grpc}" for grpc in ("", ".grpc") for part in ("s3", "filer", "master", "volume")]
     command = ["weed", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", "-s3.port.iceberg=0", "-volume.max=100"]
-    command += ["-master.telemetry=false", "-master.volumeSizeLimitMB=64", *map("{}={}".format, names, ports)]
+    command += ["-master.telemetry=false", "-master.volumeSizeLimitMB=64", *map("{}={}".format, names, ports, strict=True)]
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         del os.environ[name]
     os.environ.update(AWS_ACCESS_KEY_ID="KEY", AWS_SECRET_ACCESS_KEY="PASSWORD", AWS_REGION="eu-west-1")
@@ -179,7 +181,7 @@ def s3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 def catalog(tmp_path: Path) -> Iterator[str]:
     """Yields the address of a REST catalog."""
     (port,) = free_ports(1)
-    jars = [str(jar) for jar in JARS if "spark-runtime" not in jar.name] + [str(files("pyspark") / "jars/*")]  # Spark has Hadoop
+    jars = [str(jar) for jar in JARS if "spark-runtime" not in jar.name] + [str(files("pyspark") / "jars/*")]
     command = ["java", "-cp", ":".join(jars), str(Path(__file__).with_name("Catalog.java")), str(port), str(tmp_path)]
     with server(tmp_path, command, f"http://127.0.0.1:{port}/v1/config"):
         yield f"http://127.0.0.1:{port}"

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Provides DuckDB, Spark, a REST catalog and SeaweedFS for check.sh and bench.sh, which source it. It installs them into bin/lake, and again
-# only when a pin changes. It needs Python with venv, Java 17 or 21, Maven, and either SeaweedFS on the PATH or micromamba or conda.
+# only when a pin changes. It needs Python with venv, Java 25, Maven 3.10, and either SeaweedFS on the PATH or micromamba or conda.
 cache=$PWD/bin/lake
 mkdir -p "$cache"
 export BIZRA_JARS=$cache/jars PATH=$PWD/bin:$cache/venv/bin:$PATH:$cache/seaweedfs/bin
 
 for program in python3 javac mvn; do
-	command -v $program >/dev/null || { echo "$program is missing: \`.ci/run check-lake\` installs it" >&2; exit 1; }
+	command -v $program >/dev/null || { echo "$program is missing" >&2; exit 1; }
 done
 
 pins=$(echo "$cache" && cat test/lake/requirements.txt) # a moved environment does not work
