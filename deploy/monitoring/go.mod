@@ -1,6 +1,6 @@
 module github.com/bizra/bizra/deploy/monitoring
 
-go 1.26.6
+go 1.27.0
 
 require (
 	github.com/grafana/grafana-foundation-sdk/go v0.0.22
