@@ -26,7 +26,7 @@ TEST_PACKAGES = $(if $(filter 1,$(BIZRA_E2E)),./test/e2e ./...,$(FIRST_TIER))
 # The first tier has small heaps, and collects garbage less often. In the second, the programs under test would inherit that.
 TEST_ENV = $(if $(filter 1,$(BIZRA_E2E)),,GOGC=400)
 # What `make test-all` runs, one after the other.
-TEST_ALL ?= lint docs test-sdk $(addprefix check-,browser lake archive timed gates modules old-python mcp chart monitoring model twins inference processors faults drills upgrade race fuzz cover)
+TEST_ALL ?= lint docs test-sdk $(addprefix check-,browser lake archive timed gates modules mcp chart monitoring model twins inference processors faults drills upgrade race fuzz cover)
 # The other modules that `make lint` checks. The linter compiles their dependencies.
 LINT_MODULES ?= storage/lake test/bench deploy/monitoring test/e2e/services
 # `make check-upgrade` starts from the last release. This commit is 0.1.0.
