@@ -68,8 +68,12 @@ begin runtime/select.go '(c \*hchan) sortkey' 'return c.serial'
 # The order of a map depends neither on addresses nor on the thread that made it before the bubble began.
 # Keys with the same hash must fit into one table, so tables get the largest size that Go's code allows.
 begin runtime/rand.go maps_rand 'if getg().bubble == nil { return 0 }'
-for file in map table table_debug runtime runtime_fast32 runtime_fast64 runtime_faststr; do
+for file in map table table_debug runtime; do
 	change "internal/runtime/maps/$file.go" 'typ\.Hasher(' 'hashWithoutAddresses(typ.Key, '
+done
+for file in runtime_fast32 runtime_fast64 runtime_faststr; do
+	change "internal/runtime/maps/$file.go" 'hash = memHash.*' \
+		'hash = hashWithoutAddresses(typ.Key, abi.NoEscape(unsafe.Pointer(\&key)), m.seed)'
 done
 change internal/runtime/maps/table.go 'maxTableCapacity = 1024' 'maxTableCapacity = 8192'
 begin internal/runtime/maps/table.go '(t \*table) split' 't.checkSplit()'
