@@ -31,7 +31,7 @@ func DecodeHex(dst []byte, text string) bool {
 var hexValues = sync.OnceValue(func() (values *[256]byte) { //nolint:gochecknoglobals // constant
 	values = new([256]byte)
 	for c := range values {
-		values[c] = byte(strings.IndexByte(hexDigits, byte(c))) // -1 becomes 0xff
+		values[c] = byte(strings.IndexByte(hexDigits, byte(c))) //nolint:gosec // -1 becomes 0xff
 	}
 	return values
 })

@@ -13,7 +13,7 @@ var entropyTerms = func() [ringSize][ringSize]float64 {
 	for n := 1; n <= WindowMax; n++ {
 		for c := range n + 1 {
 			p := (float64(c)/float64(n) + 1e-10/3) / (1 + 1e-10)
-			table[n][c] = -exact.Mul(p, exact.Log(p)) / exact.Log(3)
+			table[n][c] = -exact.Mul(p, exact.Log(p)) / exact.Log(3) //nolint:gosec // c <= n <= WindowMax < ringSize
 		}
 	}
 	return table

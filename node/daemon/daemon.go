@@ -328,7 +328,7 @@ func isInUse(address string) bool {
 // has IPv6, of all IPv6 addresses.
 func ListenDefault(port string) []string {
 	list := []string{"/ip4/0.0.0.0/tcp/" + port, "/ip4/0.0.0.0/udp/" + port + "/quic-v1"}
-	if l, err := net.Listen("tcp6", "[::]:0"); err == nil {
+	if l, err := net.Listen("tcp6", "[::]:0"); err == nil { //nolint:gosec // it accepts nothing
 		_ = l.Close() // this only tested whether IPv6 works
 		list = append(list, "/ip6/::/tcp/"+port, "/ip6/::/udp/"+port+"/quic-v1")
 	}

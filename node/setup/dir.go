@@ -62,7 +62,8 @@ func fillEmptyDir(dir string, fill func() error) error {
 		return err
 	}
 
-	_ = os.Chmod(dir, dirMode) // fails for a volume that belongs to root; the keys are private anyway
+	// This fails for a volume that belongs to root. The keys are private anyway.
+	_ = os.Chmod(dir, dirMode) //nolint:gosec // it is a directory
 
 	// Of two commands, only one may fill the directory. The other would delete its keys below.
 	claim := filepath.Join(dir, ".filling")

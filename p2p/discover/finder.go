@@ -418,7 +418,7 @@ func (f *Finder) runRound(ctx context.Context, nodes []peer.AddrInfo, grace time
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	rand.Shuffle(len(live), func(i, j int) { live[i], live[j] = live[j], live[i] }) //nolint:gosec // spreads the clients over the voters
+	rand.Shuffle(len(live), func(i, j int) { live[i], live[j] = live[j], live[i] }) // spreads clients over the voters
 
 	// The last one in the list is selected, so move the current voter there if it still responds.
 	if i := slices.Index(live, f.currentVoter); i >= 0 {
