@@ -1,6 +1,8 @@
 package node
 
 import (
+	"time"
+
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/gossip/patterns"
@@ -70,12 +72,15 @@ func (n *Node) startGossip() (err error) {
 	return nil
 }
 
-// regionStateVersions returns the state version of each region, as reported by gossip. It implements
-// [voters.Versions.Regions].
+// regionStateVersions returns the state version of each region, as reported by gossip. It omits the regions that have
+// gone silent. It implements [voters.Versions.Regions].
 func (n *Node) regionStateVersions() map[string]int64 {
 	versions := map[string]int64{}
+	ageMax := 2 * gossip.DigestInterval(len(n.Document().Regions))
 	for _, r := range n.liveness.Regions() {
-		versions[r.Name] = r.StateVersion
+		if r.Name == n.dataDir.Identity.Region || time.Since(time.UnixMilli(r.SeenMillis)) <= ageMax {
+			versions[r.Name] = r.StateVersion
+		}
 	}
 	return versions
 }

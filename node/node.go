@@ -305,6 +305,7 @@ func (n *Node) initStatusReporter() error {
 		Logger:            n.log,
 		KeywordSearchOnly: n.cfg.Embeddings.Failing,
 		DirMissing:        n.isDataDirMissing,
+		CanVouch:          n.newMirrorQueryService().CanVouch,
 	}
 
 	n.status.TLS = n.cfg.TLS
@@ -394,7 +395,7 @@ func (n *Node) Close() error {
 	err := n.closers.Close()
 	for _, task := range []*periodic.Task{
 		&n.peers.refreshTask, &n.voter.catchUpTask, &n.certificatePollTask, &n.checks.versionsTask,
-		&n.amendments.chooseTask, &n.amendments.readmissionTask, &n.removalTask,
+		&n.amendments.chooseTask, &n.amendments.readmissionTask, &n.removalTask, &n.checks.signersTask,
 	} {
 		task.Stop()
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -31,8 +32,9 @@ func (n *Node) startReplica() error {
 	n.peers.refreshTask.Start(0, n.peers.refresh)
 	n.checks.duplicates.Start(n.ctx)
 	n.closers.Add(n.checks.duplicates.Close)
-	n.checks.versionsTask.Start(voters.VersionsFirstPoll, n.checks.versions.Poll)
+	n.checks.versionsTask.Start(voters.VersionsFirstPoll, func() time.Duration { return n.checks.versions.Poll(n.ctx) })
 	if !n.cfg.Alone {
+		n.checks.signersTask.Start(status.SignersInterval, n.watchSigners)
 		n.startCertificatePoll()
 		n.removalTask.Start(periodic.Vary(removalCheckInterval), n.checkRemoval)
 		n.amendments.chooseTask.Start(amend.IdleInterval, n.amendments.pollChooser)

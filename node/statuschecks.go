@@ -1,11 +1,15 @@
 package node
 
 import (
+	"context"
+	"time"
+
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/internal/status"
 )
 
 // statusChecks exchanges statuses with the region's other nodes. It uses them to detect stale disks and cloned nodes,
@@ -19,6 +23,7 @@ type statusChecks struct {
 	duplicates   *voters.DuplicateDetector
 	versions     voters.Versions
 	versionsTask periodic.Task // runs versions.Poll
+	signersTask  periodic.Task // runs [Node.watchSigners]
 }
 
 // startStatusChecks creates the checks, and serves this node's status. Raft needs that to bootstrap a region.
@@ -35,16 +40,17 @@ func (n *Node) startStatusChecks() error {
 	}
 
 	n.checks.versions = voters.Versions{
-		Self:     n.host.ID(),
-		Region:   regionName,
-		Known:    n.cfg.latestStateVersion(),
-		Release:  n.cfg.Version,
-		State:    n.state,
-		Raft:     n.voter.raftForVersions,
-		Document: n.Document,
-		Regions:  n.regionStateVersions,
-		Name:     n.roster.Name,
-		Logger:   n.log,
+		Self:      n.host.ID(),
+		Region:    regionName,
+		Known:     n.cfg.latestStateVersion(),
+		Release:   n.cfg.Version,
+		State:     n.state,
+		Raft:      n.voter.raftForVersions,
+		Document:  n.Document,
+		GetStatus: n.checks.client.Status,
+		Regions:   n.regionStateVersions,
+		Name:      n.roster.Name,
+		Logger:    n.log,
 	}
 	n.checks.duplicates = &voters.DuplicateDetector{
 		Host:       n.host,
@@ -70,6 +76,7 @@ func (n *Node) startStatusChecks() error {
 		Acknowledged:         n.voter.acknowledgedIndex,
 		Duplicates:           n.checks.duplicates,
 		CommitLatencyBuckets: n.history.CommitLatencyBuckets,
+		Survey:               n.survey,
 		Addresses:            func(p peer.ID) []string { return n.peers.manager.ProbeAddresses(p) },
 	})
 	if err != nil {
@@ -78,6 +85,20 @@ func (n *Node) startStatusChecks() error {
 
 	n.closers.Add(srv.Close)
 	return nil
+}
+
+// survey implements [voters.StatusConfig.Survey]. Requests can arrive before the status reporter exists.
+func (n *Node) survey(ctx context.Context, scope voters.SurveyScope) *voters.Survey {
+	if !n.running.Load() {
+		return nil
+	}
+	return n.status.Survey(ctx, scope)
+}
+
+// watchSigners checks which other regions can sign, and returns the delay before the next check.
+func (n *Node) watchSigners() time.Duration {
+	n.status.WatchSigners(n.ctx)
+	return status.SignersInterval
 }
 
 // onStatus handles a status from another node of the region. It records the node's state version, and stops this voter

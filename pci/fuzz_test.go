@@ -147,7 +147,7 @@ func FuzzVerifyBatchAgrees(f *testing.F) {
 	})
 }
 
-// FuzzKeyFile checks that parseKey returns either a key or an error, and that the public half of a key belongs to its
+// FuzzKeyFile checks that ParseKey returns either a key or an error, and that the public half of a key belongs to its
 // seed.
 func FuzzKeyFile(f *testing.F) {
 	key := newKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
@@ -167,7 +167,7 @@ func FuzzKeyFile(f *testing.F) {
 	f.Add([]byte("-----BEGIN PRIVATE KEY-----\n-----END PRIVATE KEY-----\n"))
 	f.Add([]byte("-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n-----END PRIVATE KEY-----\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		k, err := parseKey(text)
+		k, err := ParseKey(text)
 		if (k == nil) == (err == nil) {
 			t.Fatalf("key %v, %v", k != nil, err)
 		}

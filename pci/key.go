@@ -26,6 +26,10 @@ const (
 	redacted                       = "pci.PrivateKey(redacted)"
 )
 
+// ErrKeyDamaged means that a key file does not contain an intact key of any kind.
+var ErrKeyDamaged = errors.New("the file is damaged or is not a private key: restore it from a backup. " +
+	"If you have none, move it aside before you create and register a new key")
+
 // Signer signs with an Ed25519 key. It may be a [PrivateKey] or an external key, such as one in a hardware token, in
 // which case Sign can fail.
 type Signer interface {
@@ -118,13 +122,17 @@ func loadKey(path string) (*PrivateKey, error) {
 	if len(data) > KeyFileBytesMax {
 		return nil, fmt.Errorf("file exceeds the limit of %d bytes", KeyFileBytesMax)
 	}
-	return parseKey(data)
+	return ParseKey(data)
 }
 
-// parseKey parses the contents of a key file: a single PEM block in OpenSSH or PKCS #8 format.
-func parseKey(data []byte) (*PrivateKey, error) {
+// ParseKey parses the contents of a key file: a single PEM block in OpenSSH or PKCS #8 format. It returns
+// [ErrKeyDamaged] for damage, except in the seed of a PKCS #8 key, which has no redundancy.
+func ParseKey(data []byte) (*PrivateKey, error) {
 	block, rest := pem.Decode(data)
-	if block == nil || len(bytes.TrimSpace(rest)) > 0 {
+	if block == nil {
+		return nil, ErrKeyDamaged
+	}
+	if len(bytes.TrimSpace(rest)) > 0 {
 		return nil, errors.New("must contain exactly one PEM block and no trailing data")
 	}
 
@@ -133,12 +141,15 @@ func parseKey(data []byte) (*PrivateKey, error) {
 		if key := parseOpenSSH(block.Bytes); key != nil {
 			return newKey(key), nil
 		}
-		return nil, errors.New("must contain an Ed25519 key without a passphrase")
+		if isOtherOpenSSHKey(block.Bytes) {
+			return nil, errors.New("must contain an Ed25519 key without a passphrase")
+		}
+		return nil, ErrKeyDamaged
 	case pemTypePKCS8:
 		parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 		if err != nil {
 			// Drop the parser's error, because it could quote key material.
-			return nil, errors.New("the PEM block is not a PKCS #8 key")
+			return nil, ErrKeyDamaged
 		}
 		key, ok := parsed.(ed25519.PrivateKey)
 		if !ok {

@@ -2,6 +2,8 @@ package pci
 
 import (
 	"crypto/ed25519"
+	"encoding/binary"
+	"slices"
 	"strings"
 )
 
@@ -11,7 +13,8 @@ import (
 const (
 	pemTypeOpenSSH = "OPENSSH PRIVATE KEY"
 	opensshEd25519 = "\x00\x00\x00\x0bssh-ed25519\x00\x00\x00\x20" // the public key follows
-	opensshHeader  = "openssh-key-v1\x00" +
+	opensshMagic   = "openssh-key-v1\x00"
+	opensshHeader  = opensshMagic +
 		"\x00\x00\x00\x04none\x00\x00\x00\x04none\x00\x00\x00\x00" + // no encryption
 		"\x00\x00\x00\x01" + // one key
 		"\x00\x00\x00\x33" + opensshEd25519
@@ -43,4 +46,42 @@ func parseOpenSSH(data []byte) ed25519.PrivateKey {
 		return nil
 	}
 	return key
+}
+
+// isOtherOpenSSHKey reports whether the body of an OpenSSH key file has the structure of an encrypted key, or of a key
+// of another type.
+func isOtherOpenSSHKey(data []byte) bool {
+	rest, hasMagic := strings.CutPrefix(string(data), opensshMagic)
+	cipher, rest := cutOpenSSHString(rest)
+	kdf, rest := cutOpenSSHString(rest)
+	_, rest = cutOpenSSHString(rest) // the KDF's options
+	rest, hasOneKey := strings.CutPrefix(rest, "\x00\x00\x00\x01")
+	public, rest := cutOpenSSHString(rest)
+	private, _ := cutOpenSSHString(rest)
+	if !hasMagic || !hasOneKey || private == "" {
+		return false
+	}
+
+	if key, isEd25519 := strings.CutPrefix(public, opensshEd25519); isEd25519 {
+		return len(key) == ed25519.PublicKeySize && cipher != "none" && kdf == "bcrypt"
+	}
+	keyType, _ := cutOpenSSHString(public)
+	hasType := func(prefix string) bool { return strings.HasPrefix(keyType, prefix) }
+	return slices.ContainsFunc([]string{"ssh-rsa", "ssh-dss", "ecdsa-sha2-", "sk-"}, hasType)
+}
+
+// cutOpenSSHString returns the length-prefixed string at the start of data, and what follows it. Both are empty if data
+// is too short.
+func cutOpenSSHString(data string) (value, rest string) {
+	const lengthBytes = 4
+	if len(data) < lengthBytes {
+		return "", ""
+	}
+
+	length := int64(binary.BigEndian.Uint32([]byte(data[:lengthBytes])))
+	rest = data[lengthBytes:]
+	if length > int64(len(rest)) {
+		return "", ""
+	}
+	return rest[:length], rest[length:]
 }

@@ -8,8 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/sim/memnet"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -106,7 +110,7 @@ func TestStatus_ListsEveryNode(t *testing.T) {
 		<-time.After(time.Hour)
 		l.expectStatus(voter, "fault voter-silent, notice read-replica-silent",
 			"voter up, voter up, voter down, read-replica up, read-replica unknown")
-		l.expectStatus(replica, "unknown voter-unknown", "voter up, voter up, voter unknown, read-replica up, read-replica unknown")
+		l.expectStatus(replica, "fault voter-silent", "voter up, voter up, voter down, read-replica up, read-replica unknown")
 
 		// The read replica stays ready for a while after it is cut off.
 		l.Partition("replica", func(from, to *world.Node) bool { return from == replica || to == replica })
@@ -115,5 +119,109 @@ func TestStatus_ListsEveryNode(t *testing.T) {
 		if status.IsCurrent() {
 			t.Error("a read replica that is cut off claims to be up to date")
 		}
+	})
+}
+
+// Each voter fails in turn, so it is once the leader, and once the one to which the read replica is connected.
+func TestStatus_ReadReplicaReportsFailedVoter(t *testing.T) {
+	check.E2E(t)
+
+	for _, isFrozen := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			l := startLinked(t, "acme", nil, 0, world.Config{Regions: 1, Voters: 3, ReadReplicas: 1})
+			nodes := l.Nodes("a")
+			replica := nodes[3]
+			for i, failed := range nodes[:3] {
+				<-time.After(2 * time.Minute)
+				l.expectStatus(replica, "", "voter up, voter up, voter up, read-replica up")
+
+				if isFrozen {
+					l.Partition("frozen", func(from, to *world.Node) bool { return from == failed || to == failed })
+				} else {
+					l.must(failed.Crash())
+				}
+
+				// The read replica and its voter each cache the responses for two seconds.
+				<-time.After(4 * time.Second)
+				for range 8 {
+					status := check.Must(l.newReaderClient(replica).Status(t.Context()))
+					if len(status.Findings) == 0 {
+						t.Errorf("the read replica is healthy after %s has failed (frozen: %t)", failed.Name(), isFrozen)
+					}
+					<-time.After(time.Second)
+				}
+
+				// If the read replica's own voter is frozen, it must first find another.
+				<-time.After(time.Minute)
+				states := []string{"voter up", "voter up", "voter up", "read-replica up"}
+				states[i] = "voter down"
+				l.expectStatus(replica, "fault voter-silent", strings.Join(states, ", "))
+
+				l.Partition("frozen", nil)
+				if !isFrozen {
+					l.must(failed.Start(t.Context()))
+				}
+			}
+		})
+	}
+}
+
+// expectSigning checks on every node of region a how many regions are signing, and the findings about that.
+func (l *linkedFederation) expectSigning(want int, findings ...string) {
+	l.t.Helper()
+	for _, n := range l.Nodes("a") {
+		status := check.Must(l.newReaderClient(n).Status(l.t.Context()))
+		var got []string
+		for _, found := range status.Findings {
+			// A read replica hears from another region only through its leader's digests.
+			if found.Code == "region-silent" && status.Role == wire.RoleReadReplica {
+				found.Code = "region-not-signing"
+			}
+			got = append(got, found.Code)
+		}
+		if count, exact := status.Signing(); count != want || !exact || !slices.Equal(got, findings) {
+			l.t.Errorf("%s counts %d signing regions (exact: %t) and finds %v; want %d and %v",
+				n.Name(), count, exact, got, want, findings)
+		}
+	}
+}
+
+// A distant region never cosigns, because the certificate reaches it before it has voted.
+func TestStatus_TellsSlowRegionFromOneThatCannotSign(t *testing.T) {
+	check.E2E(t)
+
+	synctest.Test(t, func(t *testing.T) {
+		l := startLinked(t, "acme", nil, 0, world.Config{Regions: 4, Voters: 3, ReadReplicas: 1})
+		l.Impair("distant", func(from, to *world.Node, proto protocol.ID, _ time.Duration) (link memnet.Impairment) {
+			if from.Region == "a" && to.Region == "d" && proto == p2p.ProtocolEntries {
+				link.Delay = 3 * time.Second
+			}
+			return link
+		})
+		for range 18 {
+			l.submitProof("a")
+			<-time.After(10 * time.Second)
+		}
+		l.expectSigning(4)
+		for _, r := range l.leader("a").Running().AttestStatus().Regions {
+			if r.Region == "d" && r.Cosigned > 10 {
+				t.Errorf("region d has cosigned %d entries: the test does not test", r.Cosigned)
+			}
+		}
+
+		<-time.After(5 * time.Minute)
+		l.expectSigning(4)
+
+		// One voter stays connected, but the region can't commit a vote. The federation is idle.
+		lost := l.Voters("d")[1:]
+		for _, n := range lost {
+			l.must(n.Crash())
+		}
+		<-time.After(4 * time.Minute)
+		l.expectSigning(3, "region-not-signing")
+
+		l.must(world.StartStopped(lost))
+		<-time.After(time.Minute)
+		l.expectSigning(4)
 	})
 }

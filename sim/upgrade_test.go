@@ -115,7 +115,16 @@ func TestRollingUpgrade(t *testing.T) {
 		if why := replica.Running().Failure().Error(); !strings.Contains(why, "install bizra sim or newer") || strings.Contains(why, "diverged") {
 			t.Errorf("the read replica says %q, want only the advice to upgrade", why)
 		}
+		if !fsm.IsVersionUnknown(replica.Running().Failure()) {
+			t.Error("the read replica's error is no VersionError, so `bizra node` would exit with the wrong code")
+		}
 		w.checkOutdatedRegion(t, "d", "a")
+
+		// The other regions form a quorum, so no checkpoint is late.
+		w.waitFor(t, 90*time.Second, "a to report that d is not signing", func() bool {
+			status, err := w.Leader("a").Running().Status()
+			return err == nil && slices.Equal(status.MissingRegions(), []string{"d"})
+		})
 
 		// A restarted voter executes entries of both versions, and so does the auditor.
 		if err := w.Voters("a")[1].Crash(); err != nil {

@@ -3,6 +3,7 @@ package pool
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -55,8 +56,6 @@ func TestAdmit_UnknownPeersCannotStarveAgent(t *testing.T) {
 }
 
 func TestAdmit_RequiresRegisteredAgentWithLicense(t *testing.T) {
-	check.E2E(t)
-
 	const buy = "bizra market buy inference 1 --price 1 --key /keys/ada.key --agent-id ada"
 	for name, c := range map[string]struct {
 		change func(*fakeRegion)
@@ -85,8 +84,10 @@ func TestAdmit_RequiresRegisteredAgentWithLicense(t *testing.T) {
 }
 
 func TestAdmit_AllowsOneRequestPerLicenseUnit(t *testing.T) {
-	check.E2E(t)
+	synctest.Test(t, checkOneRequestPerLicenseUnit)
+}
 
+func checkOneRequestPerLicenseUnit(t *testing.T) {
 	f := newFixture(t, hangAfterFirstEvent, TimeMax)
 	ctx, hangUp := context.WithCancel(t.Context())
 	defer hangUp()
@@ -143,14 +144,42 @@ func (r failingRegion) Holder(ctx context.Context, owner string) (*wire.Holder, 
 
 // An outage must not tell the caller to register again or to buy a license.
 func TestAdmit_TellsOutageFromMissingLicense(t *testing.T) {
-	check.E2E(t)
 	f := newFixture(t, respondWith(http.StatusOK, "{}"), time.Minute)
 	for _, method := range []string{"Agent", "Market", "Holder"} {
 		f.cfg.Region = failingRegion{f.region, method, io.ErrUnexpectedEOF}
 		f.expect(chatRequest, http.StatusServiceUnavailable, "try again later")
 	}
 
+	f.cfg.Region = failingRegion{f.region, "Holder", wire.ErrNotFound}
+	f.expect(chatRequest, http.StatusPaymentRequired, "has no inference license")
+
 	f.cfg.Region = f.region
 	f.region.update(func(r *fakeRegion) { r.err = wire.ErrNotFound })
 	f.expect(chatRequest, http.StatusPaymentRequired, "has no inference license")
+}
+
+func TestAdmit_RefusesStreamAboveLimitOrAfterClose(t *testing.T) {
+	f := newFixture(t, respondWith(200, "answer"), TimeMax)
+	f.strangers.streams = streamsMax
+	f.expect(chatRequest, http.StatusTooManyRequests, "too many requests")
+
+	f.addKnownAgent("agent")
+	check.NoError(t, f.Close())
+	if leave, ok := f.admitStream("agent"); ok {
+		leave()
+		t.Error("a closed provider admits a stream")
+	}
+}
+
+func TestAdmit_GivesEachAgentOneAllowanceUpToLimit(t *testing.T) {
+	f := newFixture(t, nil, TimeMax)
+	f.addKnownAgent("first")
+	f.known["first"].streams = streamsMax
+	f.addKnownAgent("first")
+	check.Equal(t, f.known["first"].streams, streamsMax)
+
+	for i := range knownMax {
+		f.addKnownAgent(peer.ID(fmt.Sprint(i)))
+	}
+	check.Equal(t, len(f.known), knownMax)
 }

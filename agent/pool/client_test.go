@@ -22,8 +22,6 @@ import (
 
 // TestClient_DetectsByzantineProvider replaces the provider's handler by one that signs what it likes.
 func TestClient_DetectsByzantineProvider(t *testing.T) {
-	check.E2E(t)
-
 	f := newFixture(t, nil, TimeMax)
 	lie := func(change func(*receipt.Receipt, *part, *pci.Signer)) {
 		f.host.SetStreamHandler(Protocol, func(s network.Stream) {

@@ -1,8 +1,11 @@
 package pool
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"strings"
@@ -14,6 +17,10 @@ import (
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestProvider_CreditsOnlyValidPaymentsOnce(t *testing.T) {
@@ -97,6 +104,7 @@ func TestProvider_DistinguishesUnpaidDisconnectFromTimeout(t *testing.T) {
 	for err, want := range map[error]int{
 		io.EOF:                 http.StatusPaymentRequired,
 		network.ErrReset:       http.StatusPaymentRequired,
+		net.ErrClosed:          http.StatusPaymentRequired,
 		os.ErrDeadlineExceeded: http.StatusRequestTimeout,
 	} {
 		_, refusal := new(Provider).demandPayment(unpaidStream{err: err}, &bill{}, market.Credit)
@@ -104,4 +112,81 @@ func TestProvider_DistinguishesUnpaidDisconnectFromTimeout(t *testing.T) {
 			t.Errorf("a demand that ends with %q gives %+v, want status %d", err, refusal, want)
 		}
 	}
+}
+
+// decidedRegion gives one response to every request for a receipt.
+type decidedRegion struct {
+	*fakeRegion
+	decision *outcome.Receipt
+	err      error
+}
+
+func (r decidedRegion) Receipt(context.Context, string) (*outcome.Receipt, error) {
+	return r.decision, r.err
+}
+
+func TestProvider_RequiresRegionsReceiptForThisPayment(t *testing.T) {
+	s := newPaidFixture(t, nil)
+	accepted := func(env *pci.Envelope) *outcome.Receipt {
+		return &outcome.Receipt{Digest: fmt.Sprintf("%x", env.Digest()), Code: pci.Success, Index: new(int64(1))}
+	}
+	paid := s.signPayment("bob", s.cfg.Host.Key, market.Credit)
+	noPayment := s.payer.Sign(action.SessionOpen, map[string]any{
+		"region": "a", "to": "bob", "amount_micro": market.Credit, "for": fmt.Sprintf("%x", s.cfg.Host.Key.Public()),
+	}, "")
+
+	for name, c := range map[string]struct {
+		shown  *pci.Envelope
+		region decidedRegion
+		want   int
+	}{
+		"accepted":        {paid, decidedRegion{decision: accepted(paid)}, 0},
+		"another action":  {noPayment, decidedRegion{decision: accepted(noPayment)}, http.StatusPaymentRequired},
+		"another receipt": {paid, decidedRegion{decision: accepted(noPayment)}, http.StatusPaymentRequired},
+		"unknown":         {paid, decidedRegion{err: wire.ErrNotFound}, http.StatusPaymentRequired},
+		"outage":          {paid, decidedRegion{err: io.ErrUnexpectedEOF}, http.StatusServiceUnavailable},
+	} {
+		s.cfg.Region = c.region
+		_, refusal := s.verify(c.shown.Canonical(), "ada")
+		if got := cmp.Or(refusal, &reply{}).Status; got != c.want {
+			t.Errorf("%s: the refusal has status %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestProvider_DoesNotServeUnpaidRequest(t *testing.T) {
+	s := newPaidFixture(t, respondWith(200, paidResponse))
+	request := []any{hello{Agent: "ada", API: dialect.Chat, Agreed: s.terms.Tariff}, []byte(chatRequest)}
+
+	got := s.exchange(append(request, payment{[]byte("{}")})...)
+	check.Equal(t, got.Refusal, "this payment is not from agent ada")
+
+	for range paymentRoundsMax + 1 {
+		request = append(request, payment{})
+	}
+	check.Equal(t, s.exchange(request...).Refusal, "the payments do not cover this request: try again")
+}
+
+func TestProvider_FreeModelKeepsNoAccounts(t *testing.T) {
+	f := newFixture(t, respondWith(200, paidResponse), TimeMax)
+	f.expect(chatRequest, 200, "choices")
+	_, err := os.Stat(f.till.book.path)
+	check.ErrorIs(t, err, os.ErrNotExist)
+
+	willing := hello{Agent: "ada", API: dialect.Chat, Agreed: NewTariff("bob", []float64{1, 1}, 64)}
+	check.Equal(t, f.exchange(willing, []byte(chatRequest)).Status, http.StatusOK)
+}
+
+func TestTill_CreditsPositiveDepositsToTheirOwner(t *testing.T) {
+	f := newFixture(t, nil, TimeMax)
+	request := check.Must(dialect.Read(dialect.Chat, []byte(chatRequest)))
+	for owner, amount := range map[string]int64{"acme": 5, "eve": -5} {
+		check.Must(f.till.reserve(&bill{owner: owner, request: request}, deposit{owner, amount}))
+	}
+	check.Equal(t, check.Must(ReadEarnings(f.cfg.Dir)), []Earning{{Owner: "acme", Paid: 5}, {Owner: "eve"}})
+}
+
+func TestTariff_ChargesNoOutputForEmbeddings(t *testing.T) {
+	request := check.Must(dialect.Read(dialect.Embeddings, []byte(`{"model":"m","input":"a"}`)))
+	check.Equal(t, NewTariff("bob", []float64{0, 100}, 64).maxCost(request), 0)
 }

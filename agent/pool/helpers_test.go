@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/governance/market"
@@ -19,6 +22,8 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // fakeRegion has one agent, whose owner has one license.
@@ -88,6 +93,7 @@ const chatRequest = `{"model":"m","messages":[]}`
 type fixture struct {
 	*Provider
 	t      *testing.T
+	net    *memnet.Network
 	region *fakeRegion
 	peers  Peers
 	key    *pci.PrivateKey // of the agent
@@ -120,16 +126,30 @@ func newFixture(t *testing.T, b fakeBackend, timeout time.Duration) *fixture {
 		Timeout:   timeout,
 	}
 
-	var err error
-	f.Provider, err = Share(Config{
+	f.net = memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return 0 }})
+	f.share(Config{
 		Offer: offer, Region: f.region, Log: slog.New(slog.DiscardHandler),
-		Host: p2p.Config{Key: pci.NewKeyFromSeed([32]byte{2}), Listen: []string{"/ip4/127.0.0.1/tcp/0"}},
+		Host: p2p.Config{Key: pci.NewKeyFromSeed([32]byte{2})}, Dir: t.TempDir(),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() { _, _ = f.peers.Close(), f.Close() })
 	return f
+}
+
+// share starts the provider on the in-memory network.
+func (f *fixture) share(cfg Config) {
+	f.Provider = newProvider(cfg, check.Must(f.net.NewHost(p2p.HostKey(cfg.Host.Key))))
+}
+
+// transport returns the agent's transport to the provider. It gives the agent a host on the in-memory network, unless
+// it has one.
+func (f *fixture) transport() transport {
+	f.peers.mu.Lock()
+	defer f.peers.mu.Unlock()
+
+	if len(f.peers.hosts) == 0 {
+		f.peers.hosts = map[[32]byte]host.Host{f.key.Public(): check.Must(f.net.NewHost(p2p.HostKey(f.key)))}
+	}
+	return transport{&f.peers, f.Addresses()[0]}
 }
 
 func (f *fixture) send(ctx context.Context, body string) (*Call, *http.Response) {
@@ -137,7 +157,7 @@ func (f *fixture) send(ctx context.Context, body string) (*Call, *http.Response)
 	c := &Call{AgentID: "ada", Key: f.key, KeyFile: "/keys/ada.key"}
 	r, _ := http.NewRequestWithContext(WithCall(ctx, c), http.MethodPost, "http://peer"+dialect.Chat.Path(), strings.NewReader(body))
 	r.Header.Set("Authorization", "Bearer private")
-	response, err := f.peers.TransportTo(f.Addresses()[0]).RoundTrip(r)
+	response, err := f.transport().RoundTrip(r)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -154,4 +174,16 @@ func (f *fixture) expect(body string, status int, want string) (*Call, []byte) {
 		f.t.Fatalf("the answer is %d %.500s (%v), want %d with %q", response.StatusCode, got, err, status, want)
 	}
 	return c, got
+}
+
+// exchange sends messages to the provider without the client's checks, and returns the reply to the last one.
+func (f *fixture) exchange(messages ...any) (got reply) {
+	f.t.Helper()
+	stream := check.Must(f.transport().open(f.t.Context(), f.key, check.Must(p2p.ParseAddress(f.Addresses()[0]))))
+	defer func() { _ = stream.Reset() }()
+
+	for _, message := range messages {
+		got = check.Must(exchangeMessage(stream, message, check.Patience))
+	}
+	return got
 }

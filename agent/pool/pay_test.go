@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"strings"
@@ -50,7 +51,6 @@ type paidFixture struct {
 
 func newPaidFixture(t *testing.T, b fakeBackend) *paidFixture {
 	t.Helper()
-	check.E2E(t)
 
 	fed, now := fsmtest.New(1, 1, fsmtest.Market), time.Now().UnixMilli()
 	s := &paidFixture{
@@ -67,7 +67,7 @@ func newPaidFixture(t *testing.T, b fakeBackend) *paidFixture {
 	s.ledger.Accept(operator.Sign(action.MarketPay, map[string]any{"region": "a", "to": "acme", "amount_micro": initialFunds}, ""))
 
 	s.region.holder.Balance, s.region.license.Quantity = initialFunds, streamsMax
-	s.cfg.Tariff, s.cfg.Dir = s.terms.Tariff, t.TempDir()
+	s.cfg.Tariff = s.terms.Tariff
 	s.startProvider(neverCrash)
 	s.startWallet(neverCrash)
 	return s
@@ -82,10 +82,7 @@ func (s *paidFixture) startProvider(step func() error) {
 
 	cfg := s.cfg
 	cfg.Region = fakeBank{s.region, s, step}
-	var err error
-	if s.Provider, err = Share(cfg); err != nil {
-		s.t.Fatal(err)
-	}
+	s.share(cfg)
 
 	s.till.book.mu.Lock()
 	defer s.till.book.mu.Unlock()
@@ -152,7 +149,7 @@ func (s *paidFixture) newCall() *Call {
 func (s *paidFixture) sendRequest() string {
 	c := s.newCall()
 	r, _ := http.NewRequestWithContext(WithCall(s.t.Context(), c), http.MethodPost, "http://peer"+dialect.Chat.Path(), strings.NewReader(chatRequest))
-	response, err := s.peers.TransportTo(s.Addresses()[0]).RoundTrip(r)
+	response, err := s.transport().RoundTrip(r)
 	text := make([]byte, replyBytesMax)
 	n := 0
 	if err == nil {
@@ -298,23 +295,92 @@ func TestWallet_ReplacesExpiredPayment(t *testing.T) {
 // rejectingBank passes a payment on, but reports a rejection without an entry, as a retry at another node can.
 type rejectingBank struct {
 	fakeBank
-	code pci.Code
+	code  pci.Code
+	index *int64
 }
 
 func (b rejectingBank) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error) {
 	_, err := b.fakeBank.Submit(ctx, envelope)
-	return &outcome.Receipt{Code: b.code}, err
+	return &outcome.Receipt{Code: b.code, Index: b.index}, err
 }
 
 func TestWallet_KeepsPaymentAfterTransientRejection(t *testing.T) {
 	for _, code := range []pci.Code{pci.RejectInternalError, pci.RejectRateLimited, pci.RejectTimestampFuture} {
 		s := newPaidFixture(t, respondWith(200, paidResponse))
-		s.wallet.connect = func() Bank { return rejectingBank{fakeBank{s.region, s, neverCrash}, code} }
+		s.wallet.connect = func() Bank { return rejectingBank{fakeBank{s.region, s, neverCrash}, code, nil} }
 		s.sendRequest()
 
 		s.startWallet(neverCrash)
 		s.wantResponse("cost_micro")
 		s.wantPaid(1)
+	}
+}
+
+// A rejection with an entry is final, whatever its code.
+func TestWallet_DropsPaymentAfterRecordedRejection(t *testing.T) {
+	s := newPaidFixture(t, respondWith(200, paidResponse))
+	s.wallet.connect = func() Bank {
+		return rejectingBank{fakeBank{s.region, s, neverCrash}, pci.RejectRateLimited, new(int64(1))}
+	}
+	s.wantResponse("the region rejected the payment")
+	s.editWallet(func(to *payee, _ *credit) { check.Equal(t, to.Signed, 0) })
+}
+
+func TestWallet_KeepsPaymentUntilProviderConfirmsIt(t *testing.T) {
+	for _, c := range []struct {
+		status int
+		err    error
+	}{{http.StatusServiceUnavailable, nil}, {http.StatusContinue, io.ErrUnexpectedEOF}} {
+		s := newPaidFixture(t, nil)
+		s.editWallet(func(_ *payee, own *credit) {
+			own.Pending = &pending{Envelope: s.signPayment("bob", s.cfg.Host.Key, market.Credit).Canonical(), Amount: market.Credit}
+		})
+
+		got, err := (&tab{Call: s.newCall()}).pay(t.Context(), func(payment) (reply, error) {
+			return reply{Status: c.status}, c.err
+		})
+		if got.Status != c.status || !errors.Is(err, c.err) {
+			t.Errorf("pay returns %d and %v, want %d and %v", got.Status, err, c.status, c.err)
+		}
+		s.editWallet(func(_ *payee, own *credit) { check.Equal(t, own.Paid, 0) })
+		s.wantPaid(1)
+	}
+}
+
+func TestWallet_LimitsPaymentsForOneRequest(t *testing.T) {
+	s := newPaidFixture(t, nil)
+	s.editWallet(func(_ *payee, own *credit) { own.Counted = initialFunds })
+
+	got := check.Must((&tab{Call: s.newCall()}).pay(t.Context(), func(payment) (reply, error) {
+		return reply{Status: http.StatusPaymentRequired, Due: 1}, nil
+	}))
+	check.Equal(t, got.Status, http.StatusTooManyRequests)
+	s.wantPaid(paymentRoundsMax - 1)
+}
+
+func TestWallet_CountsNothingForRefusedRequest(t *testing.T) {
+	s := newPaidFixture(t, nil)
+	s.cfg.Region = decidedRegion{fakeRegion: s.region, err: io.ErrUnexpectedEOF}
+	s.wantResponse("the payment is still valid")
+	s.editWallet(func(_ *payee, own *credit) { check.Equal(t, own.Counted, 0) })
+}
+
+func TestWallet_DoesNotPayDemandWithoutTerms(t *testing.T) {
+	s := newPaidFixture(t, nil)
+	s.startCheatingProvider(nil)
+	s.expect(chatRequest, http.StatusPaymentRequired, "has no pay_to")
+	s.wantPaid(0)
+}
+
+func TestCheckAmounts(t *testing.T) {
+	const cost, before = 10, 100
+	for _, c := range []struct {
+		cost, balance int64
+		isValid       bool
+	}{{10, 90, true}, {11, 90, false}, {10, 89, false}, {-1, 101, false}, {0, 0, true}} {
+		if err := checkAmounts(&receipt.Receipt{Cost: c.cost, Balance: c.balance}, cost, before); (err == nil) != c.isValid {
+			t.Errorf("%+v gives %v", c, err)
+		}
 	}
 }
 

@@ -72,13 +72,18 @@ func Share(cfg Config) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
+	return newProvider(cfg, h), nil
+}
+
+// newProvider starts a provider on a host, which it then owns.
+func newProvider(cfg Config, h host.Host) *Provider {
 	p := &Provider{
 		cfg: cfg, host: h, strangers: allowance{rate: rate.NewLimiter(strangerPerSecond, requestBurst)},
 		known: map[peer.ID]*allowance{}, inUse: map[int64]int64{}, freed: make(chan struct{}),
 		till: till{book: book{path: filepath.Join(cfg.Dir, fileEarnings)}, reserved: map[string]int64{}},
 	}
 	h.SetStreamHandler(Protocol, p.handle)
-	return p, nil
+	return p
 }
 
 // Addresses returns the multiaddrs of the provider, the most useful first.

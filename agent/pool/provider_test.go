@@ -16,8 +16,6 @@ import (
 )
 
 func TestProvider_EnforcesLimitsAndHidesKeys(t *testing.T) {
-	check.E2E(t)
-
 	f := newFixture(t, func(r *http.Request) (*http.Response, error) {
 		return respondWith(200, fmt.Sprint(r.URL, " [", r.Header.Get("Authorization"), "]"))(r)
 	}, TimeMax)
@@ -44,8 +42,6 @@ func TestProvider_EnforcesLimitsAndHidesKeys(t *testing.T) {
 }
 
 func TestProvider_ServesOnlyInferenceAPIs(t *testing.T) {
-	check.E2E(t)
-
 	f := newFixture(t, respondWith(200, "answer"), TimeMax)
 	to, _ := p2p.ParseAddress(f.Addresses()[0])
 	for api, want := range map[dialect.API]int{
@@ -56,7 +52,7 @@ func TestProvider_ServesOnlyInferenceAPIs(t *testing.T) {
 		"models":           404,
 		"%2e%2e/props":     404,
 	} {
-		s, err := transport{peers: &f.peers}.open(t.Context(), f.key, to)
+		s, err := f.transport().open(t.Context(), f.key, to)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,9 +64,27 @@ func TestProvider_ServesOnlyInferenceAPIs(t *testing.T) {
 }
 
 func TestProvider_DoesNotQuoteBackendConnectionError(t *testing.T) {
-	check.E2E(t)
 	f := newFixture(t, func(*http.Request) (*http.Response, error) { return nil, errors.New("/private/path") }, time.Minute)
 	if _, got := f.expect(chatRequest, http.StatusBadGateway, "model is not responding"); bytes.Contains(got, []byte("private")) {
 		t.Errorf("the caller got %s, want nothing about the provider's machine", got)
+	}
+}
+
+func TestProvider_RefusesInvalidRequests(t *testing.T) {
+	f := newFixture(t, respondWith(200, "answer"), TimeMax)
+	caller := hello{Agent: "ada", API: dialect.Chat}
+	tooLong := []byte(chatRequest + strings.Repeat(" ", requestBytesMax+1-len(chatRequest)))
+
+	check.Equal(t, f.exchange(hello{API: dialect.Chat}).Status, http.StatusNotFound)
+	check.Equal(t, f.exchange(caller, tooLong).Status, http.StatusRequestEntityTooLarge)
+	check.Equal(t, f.exchange(caller, caller).Status, http.StatusRequestEntityTooLarge)
+	check.Equal(t, f.exchange(caller, []byte("no JSON")).Status, http.StatusBadRequest)
+}
+
+func TestRelayResponse_StopsAtLimit(t *testing.T) {
+	response := check.Must(respondWith(200, strings.Repeat("a", responseBytesMax+1))(nil))
+	defer response.Body.Close()
+	if sent, err := relayResponse(unpaidStream{}, response); err == nil || len(sent) > responseBytesMax {
+		t.Errorf("sent %d bytes (%v), want an error and at most %d", len(sent), err, responseBytesMax)
 	}
 }

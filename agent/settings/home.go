@@ -107,8 +107,8 @@ func Repair(dir string) (losses []string, err error) {
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return losses, fmt.Errorf("failed to move a corrupt file aside: %w", err)
 		}
-		losses = append(losses, fmt.Sprintf("%s was empty or truncated and has been recreated. If you have a backup, "+
-			"restore it.", path))
+		losses = append(losses, fmt.Sprintf("%s was damaged and has been recreated. The old file is %[1]s.damaged. "+
+			"If you have a backup, restore it.", path))
 	}
 
 	return losses, errors.Join(createHome(dir), addChecksumToSecret(home.Path(FileSecret)))

@@ -18,6 +18,7 @@ type RegionStatus struct {
 	Evidence  bool   // it provably equivocated
 	Voted     int64  // number of its entries that this region has voted for
 	Certified int64  // number of its entries that the latest known certificate covers
+	Cosigned  int64  // number of this region's entries that its latest received cosignature covers
 	Waiting   int    // its checkpoints that wait for a vote
 	Missing   int    // [MachineStatus.Waiting] if it has not cosigned the latest of those checkpoints, or 0
 	Refuses   string // why it refused a checkpoint of this region, or ""
@@ -53,6 +54,9 @@ func (m *Machine) Status() MachineStatus {
 			Waiting:   len(other.pendingCheckpoints),
 		}
 
+		if other.receivedCosignature != nil {
+			rs.Cosigned = other.receivedCosignature.Checkpoint.Size
+		}
 		if m.lacksCosignature(other) {
 			rs.Missing = st.Waiting
 		}

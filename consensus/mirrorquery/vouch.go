@@ -4,7 +4,12 @@ import (
 	"context"
 	"errors"
 
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
@@ -40,6 +45,16 @@ func (s *Service) Vouch(ctx context.Context, version int64, point *checkpoint.Ch
 		return certificate.Voucher{}, err
 	}
 	return certificate.Voucher{Region: s.Region, Basis: own.Basis, Signature: own.Signature}, nil
+}
+
+// CanVouch reports whether a voter of another region responds with a voucher for a checkpoint, which shows that it has
+// replayed the checkpoint and can use its cosign key. The signature is not verified, so use this only for diagnosis.
+func (s *Service) CanVouch(ctx context.Context, voter peer.ID, point *checkpoint.Checkpoint) bool {
+	ctx, cancel := progress.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), queryTimeout)
+	defer cancel()
+
+	req := &request{Checkpoint: point.Body(), Version: point.Document}
+	return p2p.CallLimit(ctx, s.Host, voter, p2p.ProtocolMirror, messageBytesMax, req, &response{}) == nil
 }
 
 // signVoucher signs a voucher. Other regions need vouchers to trust a snapshot after the federation's keys have

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -131,4 +133,41 @@ func TestSnapshotReceiver_RefusesSnapshotWithoutAttachments(t *testing.T) {
 		release()
 	}
 	wantErrorText(t, err, "are damaged, and this voter needs them")
+}
+
+// The sender marks the attachments that it omits with an empty file, whose name has the range of their entries.
+func TestSnapshotReceiver_RefusesOmittedAttachmentsThatItLacks(t *testing.T) {
+	storeDir := t.TempDir()
+	store := check.Must(attachmentstore.Open(storeDir))
+	defer store.Close()
+	const damagedEntry = 5
+	record := &attachmentstore.Record{Entry: damagedEntry}
+	record.Attachment.Text = "a reason"
+	check.NoError(t, store.Add(attachmentstore.AppendRecord(nil, record)))
+	check.NoError(t, store.LinkTo(t.TempDir())) // finalizes the file
+	check.NoError(t, os.Remove(filepath.Join(storeDir, check.Must(attachmentstore.Files(storeDir))[0])))
+
+	sender := newSnapshotRig(t, t.TempDir(), "a", "b", "c", "d", "e", "f")
+	check.NoError(t, sender.open(), sender.persist())
+	sender.snaps.copyState = func(dir string) (uint64, error) {
+		return sender.state.s.Index, errors.Join(sender.state.Checkpoint(dir), store.LinkTo(dir))
+	}
+	stream := sender.readStream()
+
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		c.start()
+		defer c.stop()
+		voter := c.awaitLeader(10 * time.Second)
+		receiver := &snapshotRig{t: t, snaps: voter.current().snapshots}
+		receive := func() error {
+			return receiver.receiveAndInstall(sender.state.s.Index, stream, func(string) error { return nil })
+		}
+
+		for voter.fakeState().Size() <= damagedEntry {
+			wantErrorText(t, receive(), "are damaged, and this voter needs them")
+			check.NoError(t, voter.propose(time.Second, fmt.Sprint("entry ", voter.fakeState().Size())))
+		}
+		check.NoError(t, receive())
+	})
 }

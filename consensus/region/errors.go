@@ -28,6 +28,8 @@ var (
 	ErrClockOff = errors.New("the leader's clock differs too much from its voters' clocks")
 	// ErrNotBootstrapped is returned before the ledger's first entry is committed.
 	ErrNotBootstrapped = errors.New("the region is not bootstrapped yet: not all initial voters have started")
+	// ErrNotCaughtUp means that a membership change must wait for a voter that the region would then need.
+	ErrNotCaughtUp = errors.New("a voter has not caught up yet")
 	// ErrClosed is returned after Close has begun.
 	ErrClosed = errors.New("the region is closed")
 	// ErrFailed is wrapped by every error of a replica that has stopped; [Region.Failed] returns the reason.

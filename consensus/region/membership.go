@@ -4,10 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/internal/periodic"
 )
+
+const acknowledgmentPollInterval = 10 * time.Millisecond
 
 // AddNonvoter adds a server that receives the log but does not vote, unless it is already in the configuration. It
 // returns when the change is committed.
@@ -17,18 +22,53 @@ func (r *Region) AddNonvoter(ctx context.Context, id raft.ServerID) error {
 	})
 }
 
-// AddVoter promotes a non-voter that has caught up. It returns when the change is committed.
+// AddVoter promotes a non-voter. It returns when the change is committed, or [ErrNotCaughtUp] if that server is not
+// replicating the log right now.
 func (r *Region) AddVoter(ctx context.Context, id raft.ServerID) error {
+	if err := r.checkMajorityReplicates(ctx, []raft.ServerID{id}); err != nil {
+		return fmt.Errorf("add a voter: %w", err)
+	}
 	return r.changeConfiguration(ctx, "add a voter", func(rf *raft.Raft, timeout time.Duration) raft.IndexFuture {
 		return rf.AddVoter(id, raft.ServerAddress(id), 0, timeout)
 	})
 }
 
-// RemoveServer removes a server from the configuration.
+// RemoveServer removes a server from the configuration. It returns [ErrNotCaughtUp] unless a majority of the remaining
+// voters is replicating the log right now.
 func (r *Region) RemoveServer(ctx context.Context, id raft.ServerID) error {
+	remaining := slices.DeleteFunc(append(r.otherVoters(), r.id), func(voter raft.ServerID) bool { return voter == id })
+	if err := r.checkMajorityReplicates(ctx, remaining); err != nil {
+		return fmt.Errorf("remove a server: %w", err)
+	}
 	return r.changeConfiguration(ctx, "remove a server", func(rf *raft.Raft, timeout time.Duration) raft.IndexFuture {
 		return rf.RemoveServer(id, 0, timeout)
 	})
+}
+
+// checkMajorityReplicates commits a barrier, and returns [ErrNotCaughtUp] unless a majority of ids stores it before a
+// leader's lease would expire.
+//
+// Raft uses a configuration before it is committed, so a leader steps down if its new quorum does not respond. What a
+// server reports about itself can't rule that out: it may be installing a snapshot, have a stalled disk, or have
+// restarted and still wait for Raft's backoff to end.
+func (r *Region) checkMajorityReplicates(ctx context.Context, ids []raft.ServerID) error {
+	before := r.Status()
+	if err := r.readBarrier.wait(ctx, r.closing); err != nil {
+		return err
+	}
+
+	hasBarrier := func(id raft.ServerID) bool {
+		return id == r.id || r.progress.matchIndex(id, before.Term) > before.LastIndex
+	}
+	for deadline := time.Now().Add(r.cfg.LeaseTimeout); time.Now().Before(deadline); {
+		if lagging := slices.DeleteFunc(slices.Clone(ids), hasBarrier); 2*len(lagging) < len(ids) {
+			return nil
+		}
+		if err := periodic.Sleep(ctx, acknowledgmentPollInterval); err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("%w: it did not store a Raft entry within %v", ErrNotCaughtUp, r.cfg.LeaseTimeout)
 }
 
 // changeConfiguration calls submit to request a membership change, and waits until the change is committed. If ctx ends

@@ -3,6 +3,7 @@ package region
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -141,5 +142,157 @@ func TestMembership_RejectsInvalidRequests(t *testing.T) {
 		if voters := leader.Configuration().Servers; !leader.IsLeader() || len(voters) != 3 {
 			t.Errorf("the leader still leads: %t, with the voters %v; want no change", leader.IsLeader(), voters)
 		}
+	})
+}
+
+// newClusterWithNonvoter returns a region of one voter that has compacted its log, and a node that is about to be added
+// to it, but has not started.
+func newClusterWithNonvoter(t *testing.T) (c *cluster, leader, added *node) {
+	t.Helper()
+	c = newCluster(t, 1, withSmallSnapshots)
+	c.start()
+	leader = c.awaitLeader(10 * time.Second)
+	c.proposeUntilSnapshot(leader, "before", 100)
+
+	added = c.newNode("node-2")
+	c.nodes[added.id] = added
+	c.ids = append(c.ids, added.id)
+	c.newRegion(added)
+	return c, leader, added
+}
+
+func (c *cluster) addNonvoter(leader, added *node) {
+	c.t.Helper()
+	check.NoError(c.t, added.current().StartAsAdded(c.t.Context(), []raft.ServerID{leader.id}))
+	check.NoError(c.t, leader.current().AddNonvoter(c.t.Context(), added.id))
+}
+
+// checkStillLeads checks that a node commits proofs without a pause, and was never deposed.
+func (c *cluster) checkStillLeads(leader *node) {
+	c.t.Helper()
+	for i := range 20 {
+		check.NoError(c.t, leader.propose(100*time.Millisecond, fmt.Sprint("proof ", i, " at ", time.Now())))
+		<-time.After(200 * time.Millisecond)
+	}
+	check.Equal(c.t, leader.termsLed(), 1)
+}
+
+func TestAddVoter_WaitsForImportOfAttachments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader, added := newClusterWithNonvoter(t)
+		defer c.stop()
+
+		// The first state is the empty one. The second comes with the snapshot.
+		importing, imported := make(chan struct{}), make(chan struct{})
+		finishImport := sync.OnceFunc(func() { close(imported) })
+		defer finishImport()
+		added.current().replica.onOpened = func(StateMachine) error {
+			if added.stateOpenCount() == 2 {
+				close(importing)
+				<-imported
+			}
+			return nil
+		}
+		c.addNonvoter(leader, added)
+		<-importing
+
+		check.Equal(t, added.current().Status().AppliedIndex, 0)
+		check.ErrorIs(t, leader.current().AddVoter(t.Context(), added.id), ErrNotCaughtUp)
+		c.checkStillLeads(leader)
+
+		finishImport()
+		check.Eventually(t, time.Minute, "the promotion", func() bool {
+			return leader.current().AddVoter(t.Context(), added.id) == nil
+		})
+		c.checkStillLeads(leader)
+	})
+}
+
+func TestAddVoter_RefusesNodeWhoseImportFailed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader, added := newClusterWithNonvoter(t)
+		defer c.stop()
+
+		added.current().replica.onOpened = func(StateMachine) error {
+			if added.stateOpenCount() == 2 {
+				return errCrash
+			}
+			return nil
+		}
+		c.addNonvoter(leader, added)
+		check.Eventually(t, time.Minute, "the import to fail", func() bool { return added.current().Failed() != nil })
+
+		check.Equal(t, added.current().Status().AppliedIndex, 0)
+		check.ErrorIs(t, leader.current().AddVoter(t.Context(), added.id), ErrNotCaughtUp)
+		c.checkStillLeads(leader)
+
+		c.crash(added)
+		c.restart(added)
+		check.Eventually(t, time.Minute, "the promotion", func() bool {
+			return leader.current().AddVoter(t.Context(), added.id) == nil
+		})
+		c.checkStillLeads(leader)
+	})
+}
+
+// In each case, the node has reported that it has caught up, and then stops replicating.
+func TestAddVoter_RefusesNodeThatStoppedReplicating(t *testing.T) {
+	for name, disturb := range map[string]func(c *cluster, leader, added *node) (repair func()){
+		"crashed": func(c *cluster, _, added *node) func() {
+			c.crash(added)
+			return func() { c.restart(added) }
+		},
+		"stalled disk": func(_ *cluster, _, added *node) func() { return added.log.hangWrites() },
+		"restarted during Raft's backoff": func(c *cluster, leader, added *node) func() {
+			c.crash(added)
+			for range 10 {
+				c.checkStillLeads(leader)
+			}
+			c.restart(added)
+			return func() {}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, leader, added := newClusterWithNonvoter(t)
+				defer c.stop()
+				c.addNonvoter(leader, added)
+				c.awaitConvergence(time.Minute)
+
+				repair := disturb(c, leader, added)
+				err := leader.current().AddVoter(t.Context(), added.id)
+				c.checkStillLeads(leader)
+				repair()
+
+				// The backoff may end just in time, and the promotion is then safe.
+				if err != nil {
+					check.ErrorIs(t, err, ErrNotCaughtUp)
+				}
+
+				check.Eventually(t, time.Minute, "the promotion", func() bool {
+					return leader.current().AddVoter(t.Context(), added.id) == nil
+				})
+				c.checkStillLeads(leader)
+			})
+		})
+	}
+}
+
+// The replacement of a voter begins with its removal.
+func TestRemoveServer_WaitsForRemainingVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		defer c.stop()
+		leader := c.awaitLeader(10 * time.Second)
+		stalled, removed := c.others(leader)[0], c.others(leader)[1]
+
+		resume := stalled.log.hangWrites()
+		err := leader.current().RemoveServer(t.Context(), removed.id)
+		resume()
+		check.ErrorIs(t, err, ErrNotCaughtUp)
+
+		check.NoError(t, leader.current().RemoveServer(t.Context(), removed.id))
+		c.checkStillLeads(leader)
 	})
 }

@@ -104,6 +104,17 @@ func (p *voterProgress) acknowledgedIndex(id raft.ServerID) uint64 {
 	return p.committed[id]
 }
 
+// matchIndex returns the last index that a server has acknowledged in a term, committed or not, or 0.
+func (p *voterProgress) matchIndex(id raft.ServerID, term uint64) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if latest := p.lastResponses[id]; latest.term == term {
+		return latest.matchIndex
+	}
+	return 0
+}
+
 // slowestLiveIndex returns the lowest acknowledged index among the voters that have responded within catchUpIdleMax, or
 // 0 if there are none. Log compaction tries to keep the entries from there on.
 func (p *voterProgress) slowestLiveIndex() (lowest uint64) {

@@ -387,9 +387,9 @@ func TestSnapshot_DuringMembershipChange(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		r := l.current()
-		if err := errors.Join(r.AddNonvoter(ctx, added.id), r.AddVoter(ctx, added.id), r.RemoveServer(ctx, removed.id)); err != nil {
-			t.Fatal(err)
-		}
+		check.NoError(t, r.AddNonvoter(ctx, added.id))
+		check.Eventually(t, time.Minute, "the promotion", func() bool { return r.AddVoter(ctx, added.id) == nil })
+		check.NoError(t, r.RemoveServer(ctx, removed.id))
 		c.ids = append(c.ids, added.id)
 		check.Eventually(t, time.Minute, "both to catch up", func() bool {
 			last := l.current().Status().LastIndex

@@ -91,8 +91,13 @@ func (r *replica) loadState() error {
 		return fmt.Errorf("open the state: %w", err)
 	}
 	r.state = state
+
+	// The progress counts only once the attachments are imported, which can take minutes, or fail.
+	if err := r.onOpened(state); err != nil {
+		return err
+	}
 	r.publishProgress()
-	return r.onOpened(state)
+	return nil
 }
 
 // publishProgress copies the state machine's applied index and ledger size to the fields that other goroutines read

@@ -30,7 +30,7 @@ const (
 	statusOptionsBytesMax    = 256
 	statusProbeBytesMax      = 1 << 10
 	statusRequestBytesMax    = 4 << 10
-	statusResponseBytesMax   = 8 << 10
+	statusResponseBytesMax   = 32 << 10 // with a survey that names every region
 	statusTimeout            = 5 * time.Second
 	statusPerPeerPerSec      = 250                    // the leader sends one request per checkpoint
 	checkpointWaitMax        = 100 * time.Millisecond // for a requested checkpoint that is not applied yet
@@ -81,7 +81,11 @@ type NodeStatus struct {
 
 	AttachmentsDamaged bool   `cbor:"23,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
 	StateDamage        string `cbor:"24,keyasint,omitempty"` // see [region.ReplicaStatus.StateDamage]
+
+	Survey *Survey `cbor:"25,keyasint,omitempty"` // if the request asked for it
 }
+
+func (s *NodeStatus) runsRaft() bool { return s.Role != "" && s.Role != raft.Shutdown.String() }
 
 // DiskReport describes the disk of a voter, so that the status of any node can warn about it.
 type DiskReport struct {
@@ -103,6 +107,7 @@ type statusRequest struct {
 	Probe       bool         `cbor:"3,keyasint,omitempty"` // open a test connection to the requesting node
 	Process     *processInfo `cbor:"4,keyasint,omitempty"` // of the requesting node; see [DuplicateDetector]
 	Stop        *stopRequest `cbor:"5,keyasint,omitempty"`
+	Survey      SurveyScope  `cbor:"6,keyasint,omitempty"`
 }
 
 // StatusConfig configures [ServeStatus].
@@ -131,6 +136,8 @@ type StatusConfig struct {
 	DiskFullOn func(freeBytes, minBytes int64) string
 	// Duplicates responds when other nodes check for duplicate keys. It may be nil.
 	Duplicates *DuplicateDetector
+	// Survey returns this node's survey, or nil if it is no voter. It may be nil.
+	Survey func(context.Context, SurveyScope) *Survey
 }
 
 // TruncateOptions truncates a node's retention options to the size that a status can carry, as valid UTF-8.
@@ -167,6 +174,12 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 		}
 		if request.Probe && !removed {
 			status.Probe = cfg.probePeer(ctx, from, probeLimiter)
+		}
+		if request.Survey != SurveyNone && !removed && cfg.Survey != nil {
+			status.Survey = cfg.Survey(ctx, request.Survey)
+
+			// The caller assumes that the clock was read halfway through its request, and a survey can take a second.
+			status.ClockMillis = (status.ClockMillis + cfg.Wall().UnixMilli()) / 2
 		}
 		return status, nil
 	}
@@ -372,7 +385,7 @@ func (c *StatusClient) validateStatus(p peer.ID, s *NodeStatus) error {
 	if tooLarge || s.Phase > region.PhaseHasCommands {
 		return fmt.Errorf("get status of %v: %w", p, p2p.ErrFrameMalformed)
 	}
-	return nil
+	return c.validateSurvey(p, s.Survey)
 }
 
 // Peer returns another voter's bootstrap phase, clock and disk state. It implements [region.Config.AskPeer].

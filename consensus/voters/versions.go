@@ -1,6 +1,7 @@
 package voters
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"slices"
@@ -33,7 +34,7 @@ type VersionRaft interface {
 
 // Versions activates the next state version when all nodes in Raft and a quorum of regions support it. The leader
 // learns the versions of the other nodes when it compares clocks, and the other voters when they compare checkpoints.
-// All exported fields are required.
+// Before an activation, the leader asks every node again. All exported fields are required.
 type Versions struct {
 	Self    peer.ID
 	Region  string
@@ -43,7 +44,9 @@ type Versions struct {
 	State    fsm.ViewOpener
 	Raft     func() VersionRaft // nil while the node is a read replica
 	Document func() *federation.Document
-	// Regions returns the result of [Versions.RegionVersion] in each region, as far as gossip has reported it.
+	// GetStatus requests a node's status with a time limit, see [StatusClient.Status].
+	GetStatus func(ctx context.Context, p peer.ID, numbers ...int64) (*NodeStatus, error)
+	// Regions returns the result of [Versions.RegionVersion] in each region, as far as gossip has recently reported it.
 	Regions func() map[string]int64
 	Name    func(peer.ID) string // of a voter
 	Logger  *slog.Logger
@@ -71,6 +74,23 @@ func (v *Versions) peerVersions() map[peer.ID]int64 {
 		}
 	}
 	return versions
+}
+
+// refreshReports asks the other nodes in Raft's configuration for their versions. It forgets the version of a node that
+// does not respond or whose Raft is not running, because a voter that fails on a new release must remain able to return
+// to the previous one.
+func (v *Versions) refreshReports(ctx context.Context) {
+	var requests sync.WaitGroup
+	for id := range v.peerVersions() {
+		requests.Go(func() {
+			if s, err := v.GetStatus(ctx, id); err == nil && s.runsRaft() {
+				v.Observe(id, s)
+			} else {
+				v.reportedVersions.Delete(id)
+			}
+		})
+	}
+	requests.Wait()
 }
 
 // RegionVersion returns the latest state version, or version of the state machine's behavior, that this binary and
@@ -149,8 +169,13 @@ func (v *Versions) upgradeBlockers(version int64, regions map[string]int64) (blo
 // Poll activates the next state version, or version of the state machine's behavior, if this node is the leader and
 // enough nodes and regions support it. Otherwise, it periodically logs what must be upgraded. It returns the delay
 // before the next call.
-func (v *Versions) Poll() time.Duration {
+func (v *Versions) Poll(ctx context.Context) time.Duration {
 	status, err := v.Status()
+	canActivate := err == nil && v.canLeadUpgrade(status)
+	if canActivate {
+		v.refreshReports(ctx)
+		status, err = v.Status()
+	}
 	if err != nil {
 		v.Logger.Warn("failed to read the active state version", "error", err)
 		return versionsPollInterval
@@ -167,12 +192,12 @@ func (v *Versions) Poll() time.Duration {
 			"activated, or this node will stop",
 			"known_here", status.Known, "known_there", status.Newer)
 	} else if shouldLog {
-		v.Logger.Warn("the next state version is blocked by nodes that do not support it; "+
-			"upgrade them to this node's release",
+		v.Logger.Warn("the next state version is blocked by nodes that are down or do not support it; "+
+			"run this node's release on them",
 			"state_version", status.Active+1, "release", v.Release, "waits_for", blockedBy)
 	}
 
-	if v.canLeadUpgrade(status) && len(status.WaitsFor) == 0 {
+	if canActivate && v.canLeadUpgrade(status) && len(status.WaitsFor) == 0 {
 		if err := v.Raft().RaiseVersion(status.Active+1, v.Release); err != nil {
 			v.Logger.Warn("cannot activate the next state version", "state_version", status.Active+1, "error", err)
 		} else {

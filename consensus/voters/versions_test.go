@@ -1,6 +1,7 @@
 package voters
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -65,18 +67,69 @@ func TestVersions_ActivateOnlyWhenSupported(t *testing.T) {
 			State:    a.Machine,
 			Raft:     func() VersionRaft { return r },
 			Document: a.Document,
-			Regions:  func() map[string]int64 { return c.regions },
-			Name:     func(peer.ID) string { return "a-2" },
-			Logger:   slog.New(slog.DiscardHandler),
+			GetStatus: func(context.Context, peer.ID, ...int64) (*NodeStatus, error) {
+				return &NodeStatus{Role: "Follower", StateVersion: c.other}, nil
+			},
+			Regions: func() map[string]int64 { return c.regions },
+			Name:    func(peer.ID) string { return "a-2" },
+			Logger:  slog.New(slog.DiscardHandler),
 		}
 
 		v.Observe(r.other, &NodeStatus{StateVersion: c.other})
-		v.Poll()
+		v.Poll(t.Context())
 		if s, err := v.Status(); err != nil || r.raised != c.raised || s.Newer != c.newer || !slices.Equal(s.WaitsFor, c.waitsFor) {
 			t.Errorf("%s: activated %d, status %+v, %v; want %+v", name, r.raised, s, err, c)
 		}
 		if got, want := v.RegionVersion(), min(next, c.other); got != want {
 			t.Errorf("%s: the region knows version %d, want %d", name, got, want)
 		}
+	}
+}
+
+// In each case, the other voter has reported the next version before.
+func TestVersions_FailedVoterBlocksActivation(t *testing.T) {
+	const next = fsm.LatestStateVersion + 1
+	a := testregion.New(t, fsmtest.New(1, 3), "a")
+	voters := a.Document().Regions[0].Voters
+	for name, failed := range map[string]*NodeStatus{
+		"silent":      nil,
+		"starting":    {StateVersion: next},
+		"stopping":    {Role: "Shutdown", StateVersion: next},
+		"rolled back": {Role: "Follower", StateVersion: next - 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := &fakeVersionRaft{self: p2p.PeerID(voters[0].NodeKey), other: p2p.PeerID(voters[1].NodeKey), isLeader: true}
+			response := failed
+			v := &Versions{
+				Self:     r.self,
+				Region:   "a",
+				Known:    next,
+				State:    a.Machine,
+				Raft:     func() VersionRaft { return r },
+				Document: a.Document,
+				GetStatus: func(context.Context, peer.ID, ...int64) (*NodeStatus, error) {
+					if response == nil {
+						return nil, context.DeadlineExceeded
+					}
+					return response, nil
+				},
+				Regions: func() map[string]int64 { return nil },
+				Name:    func(peer.ID) string { return "a-2" },
+				Logger:  slog.New(slog.DiscardHandler),
+			}
+			healthy := &NodeStatus{Role: "Follower", StateVersion: next}
+			v.Observe(r.other, healthy)
+
+			v.Poll(t.Context())
+			check.Equal(t, r.raised, 0)
+			check.Equal(t, check.Must(v.Status()).WaitsFor, []string{"node a-2"})
+			if got := v.RegionVersion(); got >= next {
+				t.Errorf("the region tells the others that it supports version %d, want an earlier one", got)
+			}
+
+			response = healthy
+			v.Poll(t.Context())
+			check.Equal(t, r.raised, next)
+		})
 	}
 }

@@ -22,17 +22,15 @@ import (
 )
 
 const (
-	// CaughtUpEntries is how many Raft entries a new voter may be behind the leader when it is promoted.
-	CaughtUpEntries  = 1000
+	// promotionLagMax is how far a new voter may be behind the leader when it is promoted. It is a time, because a
+	// Raft entry can have one proof or hundreds, and a voter with a long backlog stops responding to heartbeats.
+	promotionLagMax  = 500 * time.Millisecond
 	transferTriesMax = 3
 
 	changeTimeout     = 20 * time.Second // for one membership change
 	changeRetryMax    = 30 * time.Second // longest backoff after a failed change
 	statusCallTimeout = 2 * time.Second  // for one status request
 )
-
-// ErrNotCaughtUp means that a new voter can't be promoted yet.
-var ErrNotCaughtUp = errors.New("the new voter has not caught up yet")
 
 // Membership is the part of [region.Region] that [Voters] needs. Its membership changes return once they are committed.
 // After an error, they may or may not be committed.
@@ -255,7 +253,7 @@ func (v *Voters) tryChange(step change, desired []desiredVoter, config []raft.Se
 	}
 
 	last.lastError = err.Error()
-	if errors.Is(err, ErrNotCaughtUp) {
+	if errors.Is(err, region.ErrNotCaughtUp) {
 		// Catching up is expected to take time, so poll without backoff or a warning.
 		last.failures = 0
 		last.retryAt = time.Now().Add(v.cfg.interval / 2)
@@ -330,9 +328,15 @@ func (v *Voters) transferLeadership(ctx context.Context, to raft.ServerID) error
 	return v.cfg.Region.LeadershipTransfer(ctx, to)
 }
 
-// checkCaughtUp returns nil if a new voter has applied the Raft log to within [CaughtUpEntries] of the leader. It
-// returns [ErrNotCaughtUp] if the voter is further behind or still starting, and another error if it cannot be reached.
+// checkCaughtUp returns nil if a new voter has applied the Raft log to within [promotionLagMax] of the leader. It
+// returns [region.ErrNotCaughtUp] if the voter is further behind or still starting, and another error if it cannot be
+// reached.
 func (v *Voters) checkCaughtUp(ctx context.Context, voter desiredVoter) error {
+	leaderIndex := v.cfg.Region.Status().AppliedIndex
+	if err := periodic.Sleep(ctx, promotionLagMax); err != nil {
+		return err
+	}
+
 	status, err := v.cfg.GetStatus(ctx, voter.peer)
 	if err != nil {
 		return err
@@ -344,12 +348,11 @@ func (v *Voters) checkCaughtUp(ctx context.Context, voter desiredVoter) error {
 		if err := v.cfg.SendKeys(ctx, voter.NodeKey); err != nil {
 			return err
 		}
-		return fmt.Errorf("%w: Raft is still starting", ErrNotCaughtUp)
+		return fmt.Errorf("%w: Raft is still starting", region.ErrNotCaughtUp)
 	}
 
-	leaderIndex := v.cfg.Region.Status().AppliedIndex
-	if status.AppliedIndex+CaughtUpEntries < leaderIndex || status.AppliedIndex == 0 {
-		return fmt.Errorf("%w: it is at Raft index %d of %d", ErrNotCaughtUp, status.AppliedIndex, leaderIndex)
+	if status.AppliedIndex < leaderIndex {
+		return fmt.Errorf("%w: it is at Raft index %d of %d", region.ErrNotCaughtUp, status.AppliedIndex, leaderIndex)
 	}
 	return nil
 }
@@ -389,7 +392,7 @@ func (v *Voters) isAlive(ctx context.Context, id raft.ServerID) bool {
 		return false
 	}
 	s, err := v.cfg.GetStatus(ctx, p)
-	return err == nil && s.Role != "" && s.Role != raft.Shutdown.String()
+	return err == nil && s.runsRaft()
 }
 
 // pruneAttempts drops the retry state of nodes for which no change is planned anymore.

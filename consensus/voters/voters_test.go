@@ -135,7 +135,7 @@ func TestFakeRaftCluster_BlocksOnChangeWithoutQuorum(t *testing.T) {
 	})
 }
 
-// A new voter is promoted only if it is at most CaughtUpEntries behind.
+// A new voter is promoted only when it has applied what the leader had applied a moment ago.
 func TestVoters_PromotesOnlyWhenCaughtUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeRaftCluster("A", "B", "C")
@@ -143,7 +143,7 @@ func TestVoters_PromotesOnlyWhenCaughtUp(t *testing.T) {
 		loops := c.startLoops(t, "A")
 		defer closeLoops(loops)
 
-		for _, applied := range []uint64{0, 1, 5000 - CaughtUpEntries - 1} {
+		for _, applied := range []uint64{0, 1, 4999} {
 			c.withLock(func() { c.applied[c.id("D")] = applied })
 			c.advanceClock(t.Context(), 10*time.Second)
 			if c.describeConfig() != "A B C D?" {
@@ -151,12 +151,18 @@ func TestVoters_PromotesOnlyWhenCaughtUp(t *testing.T) {
 			}
 		}
 
-		if got := loops["A"].LastFailure(c.id("D")); !strings.Contains(got, "3999 of 5000") {
-			t.Errorf("the obstacle is %q, want that D is at 3999 of 5000", got)
+		if got := loops["A"].LastFailure(c.id("D")); !strings.Contains(got, "4999 of 5000") {
+			t.Errorf("the obstacle is %q, want that D is at 4999 of 5000", got)
 		}
 
-		c.withLock(func() { c.applied[c.id("D")] = 5000 - CaughtUpEntries })
-		c.advanceClock(t.Context(), 10*time.Second)
+		// In a busy region, the voter is always some entries behind.
+		for range 100 {
+			c.withLock(func() {
+				c.applied[c.id("D")] = c.applied[c.id("A")]
+				c.applied[c.id("A")] += 2000
+			})
+			c.advanceClock(t.Context(), promotionLagMax/5)
+		}
 		if got := loops["A"].LastFailure(c.id("D")); c.describeConfig() != "A B C D" || got != "" {
 			t.Errorf("voters %s and obstacle %q, want four voters and no obstacle", c.describeConfig(), got)
 		}
@@ -179,7 +185,7 @@ func TestVoters_NewLeaderResumesChange(t *testing.T) {
 		c.withLock(func() {
 			c.leader = c.id("B")
 			c.keysReceived[c.id("D")] = 0 // its Raft is no longer running
-			c.applied[c.id("D")] = 4900
+			c.applied[c.id("D")] = 5000
 		})
 
 		c.advanceClock(t.Context(), 10*time.Second)

@@ -94,7 +94,7 @@ func ParseCases(file string, data []byte) ([]Case, error) {
 		}
 	}
 
-	if err := parser.problems.sortedErr(); err != nil {
+	if err := parser.problems.firstErr(); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	return cases, nil

@@ -21,12 +21,12 @@ type Layer struct {
 func ParseLayer(data []byte, kind effect.Layer, inherited map[string][]string) (*Layer, error) {
 	root, problems := parseYAMLOrJSON(data)
 	if len(problems) > 0 {
-		return nil, problems.sortedErr()
+		return nil, problems.firstErr()
 	}
 
 	layer, problems := readLayer(root, kind, inherited)
 	if len(problems) > 0 {
-		return nil, problems.sortedErr()
+		return nil, problems.firstErr()
 	}
 	return layer, nil
 }

@@ -13,7 +13,7 @@ import (
 // Parse parses a constitution from YAML or JSON. Any error is of type [Problems].
 func Parse(data []byte) (*Constitution, error) {
 	c, problems := parseConstitution(data)
-	if err := problems.sortedErr(); err != nil {
+	if err := problems.firstErr(); err != nil {
 		return nil, err
 	}
 	return c, nil

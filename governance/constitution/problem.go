@@ -50,6 +50,21 @@ func (ps Problems) sortedErr() error {
 	return ps
 }
 
+// problemsMax limits the problems that are reported for a file.
+const problemsMax = 20
+
+// firstErr is [Problems.sortedErr] with at most [problemsMax] problems. It is for files that people write. The errors
+// about canonical forms enter replicated state, so they must not change.
+func (ps Problems) firstErr() error {
+	err := ps.sortedErr()
+	if len(ps) <= problemsMax {
+		return err
+	}
+
+	ps[problemsMax-1].Message += " (further problems are not shown)"
+	return ps[:problemsMax]
+}
+
 type position struct{ line, column int }
 
 // Source is the original text of a constitution or layer. It maps problems that other packages find in the rules to

@@ -135,8 +135,9 @@ func (r *reader) convertYAML(source *yaml.Node, path string, depth int) *node {
 		result.kind = mapNode
 
 		// Content alternates between keys and values.
+		keyLines := map[string]int{}
 		for i := 0; i+1 < len(source.Content); i += 2 {
-			r.convertYAMLField(result, source.Content[i], source.Content[i+1], path, depth)
+			r.convertYAMLField(result, keyLines, source.Content[i], source.Content[i+1], path, depth)
 		}
 	case yaml.SequenceNode:
 		result.kind = listNode
@@ -157,8 +158,8 @@ func (r *reader) convertYAML(source *yaml.Node, path string, depth int) *node {
 func nodeAt(y *yaml.Node) *node { return &node{pos: position{y.Line, y.Column}} }
 
 // convertYAMLField converts one key and value, and appends them to the mapping n. It rejects complex keys, merge keys
-// and duplicates.
-func (r *reader) convertYAMLField(n *node, name, value *yaml.Node, path string, depth int) {
+// and duplicates. keyLines has the line of each key in n.
+func (r *reader) convertYAMLField(n *node, keyLines map[string]int, name, value *yaml.Node, path string, depth int) {
 	field := name.Value
 	if path != "" {
 		field = path + "." + field
@@ -173,12 +174,11 @@ func (r *reader) convertYAMLField(n *node, name, value *yaml.Node, path string, 
 		return
 	}
 
-	for _, other := range n.keys {
-		if other.text == name.Value {
-			r.addProblem(nodeAt(name), field, "duplicate field: first defined on line %d", other.pos.line)
-			return
-		}
+	if line, isDuplicate := keyLines[name.Value]; isDuplicate {
+		r.addProblem(nodeAt(name), field, "duplicate field: first defined on line %d", line)
+		return
 	}
+	keyLines[name.Value] = name.Line
 
 	key := r.convertYAML(name, field, depth+1)
 	n.keys = append(n.keys, key)

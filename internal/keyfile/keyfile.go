@@ -6,6 +6,7 @@ package keyfile
 import (
 	"bytes"
 	"crypto/ed25519"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -92,13 +93,12 @@ func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 		return nil, err
 	}
 
-	_, _, _, _, notPublic := ssh.ParseAuthorizedKey(text)
-	if _, err := ssh.ParseRawPrivateKey(text); notPublic == nil || isEncrypted(err) {
+	if isPublic(text) || isEncrypted(text) {
 		return OpenProtected(path, ask)
 	}
 	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("-----BEGIN")) {
-		return nil, fmt.Errorf("%s does not contain a key: use a file created by `bizra keygen` or `ssh-keygen`, "+
-			"or a line from `ssh-add -L`", path)
+		return nil, fmt.Errorf("%s does not contain a key: if it is damaged, restore it from a backup. Otherwise, "+
+			"use a file created by `bizra keygen` or `ssh-keygen`, or a line from `ssh-add -L`", path)
 	}
 
 	key, err := pci.LoadKey(path)
@@ -118,8 +118,8 @@ func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) 
 	if public, _, _, _, err := ssh.ParseAuthorizedKey(text); err == nil {
 		return newAgentKey(path, public, ask != nil)
 	}
-	if _, err := ssh.ParseRawPrivateKey(text); !isEncrypted(err) {
-		if err != nil {
+	if !isEncrypted(text) {
+		if _, err := pci.ParseKey(text); err != nil {
 			return nil, fmt.Errorf("read key file %s: %w", path, err)
 		}
 		return nil, fmt.Errorf("%s has no passphrase, so any agent running as your user could use it: "+
@@ -136,23 +136,39 @@ func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) 
 		return nil, err
 	}
 
+	return decrypt(path, text, passphrase)
+}
+
+// decrypt returns the key in the text of an encrypted key file.
+func decrypt(path string, text, passphrase []byte) (pci.Signer, error) {
 	parsed, err := ssh.ParseRawPrivateKeyWithPassphrase(text, passphrase)
+
+	// A damaged salt has the same effect as a wrong passphrase.
+	if errors.Is(err, x509.IncorrectPasswordError) || len(passphrase) == 0 {
+		return nil, fmt.Errorf("open %s: %w, or the file is damaged and must be restored from a backup",
+			path, ErrPassphrase)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", path, ErrPassphrase)
+		return nil, fmt.Errorf("open %s (%w): %w", path, err, pci.ErrKeyDamaged)
 	}
 
 	private, ok := parsed.(*ed25519.PrivateKey)
 	if !ok {
 		return nil, fmt.Errorf("%s contains an unsupported key type (%T): use an Ed25519 key", path, parsed)
 	}
-	return pci.NewKeyFromSeed([32]byte(private.Seed())), nil
+
+	// The cipher does not authenticate, so a damaged seed decrypts to another valid key.
+	key := pci.NewKeyFromSeed([32]byte(private.Seed()))
+	if key.Public() != [32]byte((*private)[ed25519.SeedSize:]) {
+		return nil, fmt.Errorf("open %s: %w", path, pci.ErrKeyDamaged)
+	}
+	return key, nil
 }
 
 // NeedsPassphrase reports whether [Open] would ask for the passphrase of a key file.
 func NeedsPassphrase(path string) bool {
 	text, _ := read(path) // Open reports the error without asking
-	_, err := ssh.ParseRawPrivateKey(text)
-	return isEncrypted(err)
+	return isEncrypted(text)
 }
 
 // IsMalformed reports whether a file can be read, but contains neither a private nor a public key.
@@ -162,14 +178,26 @@ func IsMalformed(path string) bool {
 		return false
 	}
 
-	_, _, _, _, notPublic := ssh.ParseAuthorizedKey(text)
-	_, notPrivate := ssh.ParseRawPrivateKey(text)
-	return notPublic != nil && notPrivate != nil && !isEncrypted(notPrivate)
+	return !isPublic(text) && isDamaged(text)
 }
 
-func isEncrypted(err error) bool {
-	_, missing := errors.AsType[*ssh.PassphraseMissingError](err)
-	return missing
+func isPublic(text []byte) bool {
+	_, _, _, _, err := ssh.ParseAuthorizedKey(text)
+	return err == nil
+}
+
+// isEncrypted reports whether text is a private key with a passphrase. Package ssh alone would take any key with a
+// damaged cipher name for one.
+func isEncrypted(text []byte) bool {
+	_, err := ssh.ParseRawPrivateKey(text)
+	_, lacksPassphrase := errors.AsType[*ssh.PassphraseMissingError](err)
+	return lacksPassphrase && !isDamaged(text)
+}
+
+// isDamaged reports whether text is no intact private key, with or without a passphrase.
+func isDamaged(text []byte) bool {
+	_, err := pci.ParseKey(text)
+	return errors.Is(err, pci.ErrKeyDamaged)
 }
 
 func read(path string) ([]byte, error) {
@@ -196,7 +224,8 @@ func PublicKey(path string) ([32]byte, error) {
 
 	key, _, _, _, err := ssh.ParseAuthorizedKey(text)
 	if err != nil {
-		return [32]byte{}, fmt.Errorf("read public key file %s: %w", path, err)
+		return [32]byte{}, fmt.Errorf("read public key file %s: it is damaged (%w): restore it from a backup, "+
+			"or from the output of `ssh-keygen -y -f %s`", path, err, strings.TrimSuffix(path, ".pub"))
 	}
 	return plainKey(path, key)
 }

@@ -112,7 +112,7 @@ func TestOpen(t *testing.T) {
 		{"PKCS #8", string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})), "", "no passphrase"},
 		{"OpenSSH, no passphrase", string(pem.EncodeToMemory(openssh)), "", "no passphrase"},
 		{"public key", testagent.PublicLine(key), "", ""},
-		{"no key", "hello", "does not contain a key", "no key found"},
+		{"no key", "hello", "does not contain a key", "is not a private key"},
 		{
 			"security key",
 			"sk-ssh-ed25519@openssh.com AAAAGnNrLXNzaC1lZDI1NTE5QG9wZW5zc2guY29tAAAAIEX/dQ0v4127bEo8eeG1EV0ApO2lWbSnN6RWusn/NjqIAAAABHNzaDo= ada",

@@ -14,6 +14,15 @@ import (
 
 // Decode reads a text into v. An empty text leaves v unchanged. manual is the document that describes the format.
 func Decode(text []byte, v any, manual string) error {
+	// The decoder would build an error for each pair of equal keys, which takes gigabytes for a file of 64 KiB.
+	var document yaml.Node
+	if err := yaml.Unmarshal(text, &document); err != nil {
+		return err
+	}
+	if err := checkUniqueKeys(&document); err != nil {
+		return fmt.Errorf("%w: see %s for the format", err, manual)
+	}
+
 	in := yaml.NewDecoder(bytes.NewReader(text))
 	in.KnownFields(true)
 	var wrong *yaml.TypeError
@@ -30,6 +39,23 @@ func Decode(text []byte, v any, manual string) error {
 
 	if !errors.Is(in.Decode(&yaml.Node{}), io.EOF) {
 		return errors.New("multiple YAML documents are not supported: remove the --- line")
+	}
+	return nil
+}
+
+// checkUniqueKeys returns an error for the first key that is repeated within a mapping.
+func checkUniqueKeys(n *yaml.Node) error {
+	lines := map[string]int{}
+	for i, child := range n.Content {
+		if isKey := n.Kind == yaml.MappingNode && i%2 == 0; isKey {
+			if first, repeated := lines[child.Value]; repeated {
+				return fmt.Errorf("line %d: mapping key %q already defined at line %d", child.Line, child.Value, first)
+			}
+			lines[child.Value] = child.Line
+		}
+		if err := checkUniqueKeys(child); err != nil {
+			return err
+		}
 	}
 	return nil
 }

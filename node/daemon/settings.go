@@ -22,6 +22,7 @@ import (
 const (
 	settingsPrefix   = "BIZRA_NODE_" // of environment variables
 	settingsBytesMax = 1 << 20
+	faultsMax        = 20 // in one error
 )
 
 // setting is an option of `bizra node` with its value, from the command line, the environment or a file.
@@ -29,6 +30,7 @@ type setting struct {
 	name   string
 	values []string // several only for a repeatable option
 	source string   // for error messages, such as "node.yaml:3"
+	fault  error    // why its line in a file is malformed, or nil
 }
 
 // isSetting reports whether the environment or a file can set an option.
@@ -86,7 +88,7 @@ func (o *Options) warnUnknownVariables(environment []string) {
 	}
 }
 
-// parseSettings reads a YAML file with one option a line. The error lists all mistakes with their lines.
+// parseSettings reads a YAML file with one option a line. A setting whose line is malformed has a fault.
 func parseSettings(path string, data []byte) ([]setting, error) {
 	var document, more yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
@@ -108,24 +110,21 @@ func parseSettings(path string, data []byte) ([]setting, error) {
 	}
 
 	var list []setting
-	var faults []error
+	isSet := map[string]bool{}
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		s := setting{name: top.Content[i].Value, source: fmt.Sprintf("%s:%d", path, top.Content[i].Line)}
-		if slices.ContainsFunc(list, func(before setting) bool { return before.name == s.name }) {
-			faults = append(faults, fmt.Errorf("%s: %s is set more than once: combine its values into one list",
-				s.source, s.name))
-			continue
-		}
 
 		var err error
-		if s.values, err = valuesOf(top.Content[i+1]); err != nil {
-			faults = append(faults, fmt.Errorf("%s: %s: %w", s.source, s.name, err))
-			continue
+		if isSet[s.name] {
+			s.fault = fmt.Errorf("%s: %s is set more than once: combine its values into one list", s.source, s.name)
+		} else if s.values, err = valuesOf(top.Content[i+1]); err != nil {
+			s.fault = fmt.Errorf("%s: %s: %w", s.source, s.name, err)
 		}
+		isSet[s.name] = true
 		list = append(list, s)
 	}
 
-	return list, errors.Join(faults...)
+	return list, nil
 }
 
 func valuesOf(n *yaml.Node) ([]string, error) {
@@ -195,6 +194,10 @@ func suggestOptions(flags *pflag.FlagSet, name string) string {
 
 // check looks for mistakes in this setting, and returns an error with its source.
 func (s setting) check() error {
+	if s.fault != nil {
+		return s.fault
+	}
+
 	c := NewOptions()
 	c.partial = true
 	if err := s.applyTo(c.flags); err != nil {
@@ -238,7 +241,7 @@ func (o *Options) Check() error {
 }
 
 // Resolve returns new options: those that were set, those in the environment, and those in the file of the option
-// config. The first source that sets an option wins. The error lists all mistakes.
+// config. The first source that sets an option wins. The error lists the first [faultsMax] mistakes.
 func (o *Options) Resolve() (*Options, error) {
 	resolved := NewOptions()
 	resolved.Note = o.Note
@@ -253,17 +256,27 @@ func (o *Options) Resolve() (*Options, error) {
 		}
 		inFile, err := parseSettings(o.file, text)
 		all = append(all, inFile...)
-		faults = append(faults, err)
+		if err != nil {
+			faults = append(faults, err)
+		}
 	}
 
 	for _, s := range all {
+		var err error
 		if s.source != "" {
-			if err := s.check(); err != nil {
-				faults = append(faults, err)
-				continue
-			}
+			err = s.check()
 		}
-		faults = append(faults, s.applyTo(resolved.flags))
+		if err == nil {
+			err = s.applyTo(resolved.flags)
+		}
+		if err == nil {
+			continue
+		}
+
+		if len(faults) == faultsMax {
+			return resolved, fmt.Errorf("%w (further errors are not shown)", errors.Join(faults...))
+		}
+		faults = append(faults, err)
 	}
 
 	return resolved, errors.Join(faults...)

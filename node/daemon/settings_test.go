@@ -2,12 +2,15 @@ package daemon
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestOptions_AcceptComposeFile checks that the containers of deploy/compose.yaml start nodes with valid options. make
@@ -88,6 +91,23 @@ func TestOptions_SourcePrecedenceAndSuggestions(t *testing.T) {
 	} {
 		if got := suggestOptions(given.flags, name); !strings.HasSuffix(got, "mean "+want+"?") && got+want != "" {
 			t.Errorf("for %q: %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestOptions_ReportOnlyFirstErrors(t *testing.T) {
+	for _, line := range []string{"key%d: 1\n", "key%d: {}\n", "min-free: %d\n"} {
+		for _, lines := range []int{faultsMax, 60_000} {
+			text := []byte("min-free: 1\n")
+			for i := range lines {
+				text = fmt.Appendf(text, line, i)
+			}
+			path, given := filepath.Join(t.TempDir(), "node.yaml"), NewOptions()
+			check.NoError(t, os.WriteFile(path, text, 0o600), given.Flags().Set("config", path))
+
+			_, err := given.Resolve()
+			check.Equal(t, strings.Count(fmt.Sprint(err), path), faultsMax)
+			check.Equal(t, strings.Contains(fmt.Sprint(err), "not shown"), lines > faultsMax)
 		}
 	}
 }

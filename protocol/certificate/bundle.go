@@ -188,6 +188,11 @@ func appendMerklePath(data []byte, path []merkle.Hash) []byte {
 // ParseBundle parses a bundle, the offline proof of a ledger entry, accepting any whitespace and field order. It does
 // not verify the bundle; see [VerifyBundle]. Any error wraps [ErrBundle].
 func ParseBundle(data []byte) (*Bundle, error) {
+	// Callers stop reading after the limit, so len(data) is not the size of the file.
+	if len(data) > BundleBytesMax {
+		return nil, fmt.Errorf("%w: it exceeds the limit of %d bytes", ErrBundle, BundleBytesMax)
+	}
+
 	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBundle, err)

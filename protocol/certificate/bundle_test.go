@@ -15,6 +15,14 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
+// A reader passes only the beginning of an oversized file.
+func TestParseBundle_StatesOnlyLimitOfOversizedInput(t *testing.T) {
+	_, err := certificate.ParseBundle(make([]byte, certificate.BundleBytesMax+1))
+	if !errors.Is(err, certificate.ErrBundle) || !strings.HasSuffix(err.Error(), ": it exceeds the limit of 524288 bytes") {
+		t.Errorf("got %v, want an ErrBundle that states only the limit", err)
+	}
+}
+
 func TestParseBundle_RejectsMalformedInput(t *testing.T) {
 	fx := newBundleFixture(t)
 	good := string(fx.marshalWith(t, nil))

@@ -332,6 +332,8 @@ type AttestationStatus struct {
 	Unsigned string `json:"unsigned,omitempty"`
 	// Missing lists the regions that have not cosigned the oldest pending checkpoint. It is set only on voters.
 	Missing []string `json:"missing,omitempty"`
+	// SignersUnknown reports that the node has no report from its leader on which regions are not signing.
+	SignersUnknown bool `json:"signers_unknown,omitempty"`
 	// Evidence reports whether there is proof that this region equivocated. If so, the other regions do not vote for
 	// it.
 	Evidence bool `json:"evidence,omitempty"`
@@ -379,6 +381,9 @@ type RegionStatus struct {
 	Silent     bool   `json:"silent,omitempty"`       // it is not connected, and has sent nothing recently
 	NotSeenYet bool   `json:"not_seen_yet,omitempty"` // silent, but this node has only just started
 
+	// NotSigning reports that the region has neither cosigned for this one nor shown that it could, for a minute or
+	// more.
+	NotSigning bool `json:"not_signing,omitempty"`
 	// Certificate is the region's latest known certificate, as SIZE:ROOT.
 	Certificate string `json:"certificate,omitempty"`
 	// CertificateVersion is the federation document version specified in that certificate.
@@ -445,7 +450,7 @@ func (s *Status) MissingRegions() (names []string) {
 	isolated := s.Local != nil && s.Local.Local
 	for i := range s.Regions {
 		r := &s.Regions[i]
-		cannotSign := isolated || r.Silent || r.Evidence
+		cannotSign := isolated || r.Silent || r.Evidence || r.NotSigning
 		refuses := r.Denied || r.Refuses != ""
 		isLate := s.Attestation.IsLate() && slices.Contains(s.Attestation.Missing, r.Region)
 		if cannotSign || refuses || isLate {
@@ -474,7 +479,7 @@ func (s *Status) Signing() (count int, exact bool) {
 	unheard := slices.ContainsFunc(s.Regions, func(r RegionStatus) bool {
 		return r.NotSeenYet && !slices.Contains(missing, r.Region)
 	})
-	return count, s.IsCurrent() && !unheard && s.Attestation.Unsigned == ""
+	return count, s.IsCurrent() && !unheard && !s.Attestation.SignersUnknown && s.Attestation.Unsigned == ""
 }
 
 // Reachability holds the results of connection probes between a node and the other voters in its region.

@@ -45,7 +45,8 @@ func readExpected(t *testing.T) (want expected) {
 
 func TestCorpus_IsUnchanged(t *testing.T) {
 	sum := sha256.New()
-	check.NoError(t, fs.WalkDir(os.DirFS(corpus.Path(t, ".")), ".", func(name string, file fs.DirEntry, err error) error {
+	files := os.DirFS(corpus.Path(t, "."))
+	check.NoError(t, fs.WalkDir(files, ".", func(name string, file fs.DirEntry, err error) error {
 		if err == nil && !file.IsDir() && name != "README.md" {
 			fmt.Fprintf(sum, "%s %x\n", name, sha256.Sum256(corpus.Read(t, name)))
 		}

@@ -27,7 +27,8 @@ func TestFederatedVoter_ContinuesLedger(t *testing.T) {
 	reader.run("keygen", "--out", "agent.key")
 	reader.expectNewCall("--key", "agent.key")
 
-	approved := corpus.DecodeLines[wire.Call](t, reader.readLog("--tool", "refund", "--verdict", "allowed", "--by", "ada"))
+	log := reader.readLog("--tool", "refund", "--verdict", "allowed", "--by", "ada")
+	approved := corpus.DecodeLines[wire.Call](t, log)
 	if len(approved) == 0 {
 		t.Fatal("the log lacks the refund that ada approved")
 	}

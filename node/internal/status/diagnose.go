@@ -163,7 +163,8 @@ func (d *diagnosis) checkDuties() {
 	}
 	if waitsFor := d.StateVersion.WaitsFor; len(waitsFor) > 0 {
 		d.add("upgrade-unfinished", wire.SeverityNotice, "Region "+d.Region+" cannot activate the next state version",
-			"It is waiting for "+formatNames(waitsFor)+" to be upgraded.", "Upgrade them, or ask their operators to.")
+			"It is waiting for "+formatNames(waitsFor)+" to run a release that supports it.",
+			"Upgrade them, or ask their operators to. Start or replace any that are down.")
 	}
 }
 

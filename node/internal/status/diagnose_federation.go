@@ -56,7 +56,7 @@ func (d *diagnosis) checkFederation() {
 	for i := range d.Regions {
 		other := &d.Regions[i]
 		inConflict := d.checkConflict(other)
-		isReported := slices.Contains(named, other.Region) && (other.Silent || d.isIsolated())
+		isReported := slices.Contains(named, other.Region) && (other.Silent || other.NotSigning || d.isIsolated())
 		if !inConflict && !isReported {
 			d.checkContact(other)
 		}
@@ -196,7 +196,7 @@ func (d *diagnosis) checkConflict(other *wire.RegionStatus) (found bool) {
 	return true
 }
 
-// checkContact finds the gravest reason why another region's new entries are not attested here.
+// checkContact finds the gravest reason why another region and this one do not attest each other's new entries.
 func (d *diagnosis) checkContact(other *wire.RegionStatus) {
 	isOld := other.AgeMillis > wire.MirrorLagMax.Milliseconds()
 	switch {
@@ -205,6 +205,12 @@ func (d *diagnosis) checkContact(other *wire.RegionStatus) {
 			"Region "+other.Region+" is not responding",
 			"Until it responds, it and region "+d.Region+" cannot attest each other’s calls.",
 			"Contact its operators, or check the network.")
+	case other.NotSigning:
+		d.add("region-not-signing", wire.SeverityWarning,
+			"Region "+other.Region+" is not signing for region "+d.Region,
+			"It has no leader, cannot use its key, or has not replayed a checkpoint for more than a minute. "+
+				"Certificates now depend on the remaining regions.",
+			"Do not stop another region. Ask the operators of "+other.Region+" to run `bizra status` on their leader.")
 	case other.EarlyUntil != "":
 		d.add("region-clock-ahead", wire.SeverityWarning,
 			"The clock of region "+other.Region+" is ahead of the clock of "+d.Node,

@@ -51,7 +51,8 @@ func (d *diagnosis) checkUnknownStatus() {
 	}
 	if unknown := d.nodesIn(wire.RoleVoter, wire.NodeUnknown); len(unknown) > 0 {
 		d.add("voter-unknown", wire.SeverityUnknown, d.Node+" cannot determine the state of "+formatNames(unknown),
-			"It has no connection and no report from the leader.", "Check again in a minute, or query a voter.")
+			"It has no connection and no current report from another voter.",
+			"Check again in a minute, or query a voter.")
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
@@ -183,6 +184,7 @@ func (rp *Reporter) addAttestationStatus(status *wire.Status) error {
 	}
 
 	markSilent(status, time.Now())
+	addSigners(status, &voters.Signers{NotSigning: rp.signers.listNotSigning()}) // only the leader has any
 	return rp.readIfOpen(func(v *fsm.View) error {
 		if err := addAttested(v, status, isVoter); err != nil {
 			return err

@@ -19,9 +19,12 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AddNodes asks the other voters for their status, and adds it to this node's, with the list of the region's nodes.
+// AddNodes asks the other voters for their status and survey, and adds them to this node's status, with the list of the
+// region's nodes.
 func (rp *Reporter) AddNodes(ctx context.Context, s *wire.Status) error {
-	vitals := rp.fetchPeerStatuses(ctx)
+	vitals := rp.fetchSurveys(ctx)
+	addSigners(s, rp.findSigners(vitals))
+	vitals = addSurveyedVoters(s, vitals)
 	rp.addVoterStatus(s, vitals)
 
 	voters, err := rp.voterNodes(s, vitals)
@@ -62,9 +65,9 @@ func (rp *Reporter) voterNodes(status *wire.Status, vitals []peerStatus) ([]wire
 			voter.Addresses = latestFirst(rp.PeerManager.Peer(id).Addresses, voter.Addresses)
 		}
 
-		// What a voter has just said, or failed to say, is newer than its last heartbeat.
+		// Only what a voter has just said, or failed to say, counts. Its last heartbeat may be a minute old.
 		responded := slices.IndexFunc(vitals, func(v peerStatus) bool { return v.peer == id && v.NodeStatus != nil })
-		leads := id == rp.Liveness.Summaries()[status.Region].Leader
+		leads := false
 		switch {
 		case responded >= 0:
 			node.State = wire.NodeUp
@@ -74,9 +77,9 @@ func (rp *Reporter) voterNodes(status *wire.Status, vitals []peerStatus) ([]wire
 		case voter.Silent:
 			node.State = wire.NodeDown
 			node.Entries = 0
-		case !status.Ready && node.State == wire.NodeUp && id != rp.Host.ID():
-			// The leader's last summary counts for two minutes, even if all voters have stopped since.
+		case id != rp.Host.ID() && (status.Role != wire.RoleVoter || !status.Ready):
 			node.State = wire.NodeUnknown
+			node.Entries = 0
 		}
 
 		// A voter knows its leader from Raft. A read replica has only the word of others.

@@ -34,6 +34,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -69,6 +70,9 @@ type Reporter struct {
 	DirMissing        func() bool // the data directory is gone
 	Logger            *slog.Logger
 
+	// CanVouch reports whether a voter of another region can vouch for a checkpoint of this one.
+	CanVouch func(ctx context.Context, voter peer.ID, point *checkpoint.Checkpoint) bool
+
 	History       *History
 	Certificates  *attester.CertificateCache
 	OpenAdmission bool
@@ -83,6 +87,8 @@ type Reporter struct {
 	IndexFailed  atomic.Bool // the call index could not be opened
 	vitals       pollCache[peerStatus]
 	reachability pollCache[wire.VoterReachability]
+	surveys      pollCache[peerStatus]
+	signers      signerWatch
 	replicas     replicaGrants
 	waits        periodic.WaitLog // owned by the caller of LogReadiness
 	waitsChecked time.Time        // the same
@@ -326,15 +332,17 @@ const (
 // pollCache has the last results of asking all other voters for something. They are only asked when somebody wants to
 // know.
 type pollCache[T any] struct {
-	mu   sync.Mutex // held while asking
+	init sync.Once
+	lock chan struct{} // held while asking; waiting for a sync.Mutex would stop synctest's virtual time
 	at   time.Time
 	last []T
 }
 
 // run calls ask for all voters at the same time, unless that was done a moment ago.
 func (p *pollCache[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) T) []T {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	p.init.Do(func() { p.lock = make(chan struct{}, 1) })
+	p.lock <- struct{}{}
+	defer func() { <-p.lock }()
 
 	if time.Since(p.at) < probeTTL {
 		return p.last
@@ -417,10 +425,13 @@ type peerStatus struct {
 	peer               peer.ID
 	*voters.NodeStatus               // nil if the voter does not respond
 	ahead              time.Duration // how far its clock is ahead; 0 without a clock
+	isSurveyed         bool          // another voter has just asked it for this read replica
 }
 
 // hasClock reports whether the voter has told its time. It does not tell a voter that was removed.
 func (v peerStatus) hasClock() bool { return v.NodeStatus != nil && v.ClockMillis != 0 }
+
+func (v peerStatus) hasSurvey() bool { return v.NodeStatus != nil && v.Survey != nil }
 
 // diskStatus returns what a voter that has responded says about its disk, or nil.
 func (v peerStatus) diskStatus() *wire.DiskStatus {
@@ -437,7 +448,7 @@ func (v peerStatus) diskStatus() *wire.DiskStatus {
 }
 
 // addVoterStatus adds the status of the other voters to this node's. A read replica need not reach them all, so it
-// calls a voter silent only if the leader does.
+// calls a voter silent only if a survey or the leader's summary does.
 func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []peerStatus) {
 	votes := s.Role == wire.RoleVoter
 	ahead, _ := clockAhead(vitals, votes)
@@ -450,7 +461,8 @@ func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []peerStatus) {
 		i := slices.IndexFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == is.peer.String() })
 		if i >= 0 {
 			v := &s.Voters[i]
-			v.Silent = is.NodeStatus == nil && (votes || stateOf(new(rp.Liveness.Neighbor(is.peer))) == wire.NodeDown)
+			isReportedDown := is.isSurveyed || stateOf(new(rp.Liveness.Neighbor(is.peer))) == wire.NodeDown
+			v.Silent = is.NodeStatus == nil && (votes || isReportedDown)
 			if is.NodeStatus != nil {
 				v.ClockMillis = is.ahead.Milliseconds()
 				v.Term = is.Term
@@ -497,21 +509,26 @@ func (rp *Reporter) fetchPeerStatusesIfVoter(ctx context.Context) []peerStatus {
 
 // fetchPeerStatuses asks the other voters to which this node is connected.
 func (rp *Reporter) fetchPeerStatuses(ctx context.Context) []peerStatus {
-	return rp.vitals.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) peerStatus { return rp.fetchPeerStatus(ctx, p) })
+	ask := func(p peer.ID) peerStatus { return rp.fetchPeerStatus(ctx, p, voters.SurveyNone) }
+	return rp.vitals.run(ctx, rp.Roster.OtherListed(), ask)
 }
 
 // fetchPeerStatus returns at once if there is no connection to the voter. Raft connects again as soon as it can.
-func (rp *Reporter) fetchPeerStatus(ctx context.Context, p peer.ID) peerStatus {
+func (rp *Reporter) fetchPeerStatus(ctx context.Context, p peer.ID, scope voters.SurveyScope) peerStatus {
 	if !p2p.Connected(rp.Host, p) {
 		return peerStatus{peer: p}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, vitalsTimeout)
+	timeout := vitalsTimeout
+	if scope == voters.SurveyAll {
+		timeout += vitalsTimeout // the voter may have to wait for a frozen one
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	began := time.Now()
 	wall := rp.Wall()
-	s, err := rp.StatusClient.Status(ctx, p)
+	s, err := rp.StatusClient.StatusWithSurvey(ctx, p, scope)
 	if err != nil {
 		return peerStatus{peer: p}
 	}

@@ -20,9 +20,11 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
 )
 
@@ -60,13 +62,22 @@ Run "bizra status" to check whether the region is ready.`,
   bizra node --init us --join bz1…
   bizra node --join /dns4/eu.example.org/tcp/4420/p2p/12D3KooW…
   bizra node --data-dir demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return markWrongRelease(runNode(cmd, given)) },
 	}
 
 	cmd.Flags().SortFlags = false
 	cmd.Flags().AddFlagSet(given.Flags())
 	addConfigFlags(cmd, given)
 	return cmd
+}
+
+// markWrongRelease marks the data directory as unusable in an error that says that this binary does not support the
+// ledger's state version. A restart can't fix that, and the exit code then tells a service manager so.
+func markWrongRelease(err error) error {
+	if fsm.IsVersionUnknown(err) {
+		return fmt.Errorf("%w: %w", datadir.ErrUnusable, err)
+	}
+	return err
 }
 
 func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {

@@ -3,7 +3,6 @@ package target
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"io/fs"
 	"net"
@@ -12,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/crypto/ssh"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
@@ -251,12 +249,11 @@ func readOperatorKey(cmd *cobra.Command) (pci.Signer, error) {
 		return nil, err
 	}
 
-	parsed, _ := ssh.ParseRawPrivateKey(text) // its error could quote the key
-	key, ok := parsed.(*ed25519.PrivateKey)
-	if !ok {
-		return nil, usage.Errorf("--operator-key -: standard input must contain a bizra key file without a passphrase")
+	key, err := pci.ParseKey(text)
+	if err != nil {
+		return nil, usage.Errorf("--operator-key -: standard input must contain a bizra key file: %v", err)
 	}
-	return pci.NewKeyFromSeed([32]byte(key.Seed())), nil
+	return key, nil
 }
 
 const operatorKeyHelp = "specify the key file of one of the region's operators, such as operators/eu.key, or run " +
