@@ -100,6 +100,9 @@ func (n *Node) checkDisk(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("cannot verify the state: %w", err)
 		}
+		if err := voter.ClearStateDamage(); err != nil {
+			return err
+		}
 	}
 
 	err := fsm.WithView(n.state, func(v *fsm.View) error { return n.removeInvalidSnapshots(ctx, v) })

@@ -142,6 +142,8 @@ func (r *Region) AttachmentsArrived() int64 {
 // just opened. It imports the attachments that came with a received snapshot, except the erased ones, and schedules the
 // erasures that may have been interrupted.
 func (r *Region) onStateOpened(state StateMachine) error {
+	r.loadStateDamage()
+
 	erasures, err := state.Erasures(0)
 	if err != nil {
 		return fmt.Errorf("read erasure records: %w", err)

@@ -4,10 +4,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // Old parts of the state are rarely read, so a leader may learn of damage only when a snapshot fails. The receiver's
@@ -73,13 +75,32 @@ func (r *Region) verifyOwnState(dir string) error {
 }
 
 // RecordStateDamage records the damage that was found in a copy of the state in dir, and returns its description. From
-// then on, the voter reports it in its status, and sends its state to no other voter.
+// then on, also after a restart, the voter reports it in its status, and sends its state to no other voter.
 func (r *Region) RecordStateDamage(dir string, damage error) string {
 	text, _, _ := strings.Cut(damage.Error(), "\n") // closing the copy repeats the error
 	text = strings.ReplaceAll(text, dir, r.snapshots.stateDir)
 	r.stateDamage.Store(&text)
 	r.cfg.Logger.Error("this voter's state is damaged; run `bizra status` to see what to do", "error", text)
+
+	if err := r.disk.writeFile(r.stateDamagePath(), []byte(text)); err != nil {
+		r.cfg.Logger.Error("a restart will forget the damage until the next check", "error", err)
+	}
 	return text
 }
+
+// ClearStateDamage forgets the recorded damage. Call it after a copy of the state has passed its verification.
+func (r *Region) ClearStateDamage() error {
+	r.stateDamage.Store(nil)
+	return durable.RemoveIfExists(r.stateDamagePath())
+}
+
+// loadStateDamage reads the recorded damage of a state that was just opened.
+func (r *Region) loadStateDamage() {
+	text, _ := os.ReadFile(r.stateDamagePath()) // there is usually none
+	r.stateDamage.Store(new(string(text)))
+}
+
+// stateDamagePath is in the state's directory, so that the record goes when a repair or a snapshot replaces that.
+func (r *Region) stateDamagePath() string { return filepath.Join(r.snapshots.stateDir, "BIZRA-DAMAGE") }
 
 func isLostFile(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EIO) }

@@ -67,3 +67,19 @@ func TestSender_GivesWayOnlyIfItsStateIsDamaged(t *testing.T) {
 		})
 	}
 }
+
+func TestStateDamage_SurvivesRestartUntilCleared(t *testing.T) {
+	check.E2E(t)
+	c := newRealCluster(t, func(*realNode, *Config) {})
+	voter := c.awaitLeader()
+	restart := func() string {
+		check.NoError(t, voter.current().Close(), c.newRegion(voter).Start(t.Context()))
+		return voter.current().Status().StateDamage
+	}
+
+	voter.current().RecordStateDamage("copy", errors.New("a record has changed"))
+	check.Equal(t, restart(), "a record has changed")
+
+	check.NoError(t, voter.current().ClearStateDamage())
+	check.Equal(t, restart(), "")
+}
