@@ -41,7 +41,7 @@ func (g *Governor) deleteExpiredFiles() {
 	for _, dir := range []string{"", "*", "waiting/*"} {
 		for _, path := range g.home.Glob(dir, durable.TemporaryPrefix+"*") {
 			if info, err := os.Lstat(path); err == nil && time.Since(info.ModTime()) > time.Hour {
-				_ = os.Remove(path) // the next sweep tries again
+				_ = os.RemoveAll(path) // the next sweep tries again
 			}
 		}
 	}

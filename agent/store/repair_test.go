@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -84,5 +85,47 @@ func TestRepair_KeepsDamagedFile(t *testing.T) {
 			t.Errorf("repair %d says %q (%v) and keeps %v, want only the first to move a file", items+1, loss, err, kept)
 		}
 		check.NoError(t, s.Update(t.Context(), addItem))
+	}
+}
+
+func TestRepair_KeepsReadableRows(t *testing.T) {
+	const lines, page = 200, 1024
+	for name, damage := range map[string]func(data []byte){
+		"header":   func(data []byte) { data[3] ^= 1 },
+		"log page": func(data []byte) { clear(data[bytes.Index(data, []byte("line-100"))/page*page:][:page]) },
+		"index":    func(data []byte) { data[bytes.LastIndex(data, []byte("quokka"))]++ },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openStore(t, t.TempDir())
+			mustUpdate(t, s, func(tx *Tx) {
+				for range 3 {
+					check.NoError(t, tx.AddItem(&Item{Agent: "quokka"}))
+				}
+				tx.DeleteItem(3)
+				tx.PutChain("s", []byte(`{"tip":"abc"}`))
+				for i := range lines {
+					tx.Log(&LogLine{ID: fmt.Sprint("line-", i), At: "then"})
+				}
+			})
+			s.Close()
+
+			data := check.Must(os.ReadFile(s.path()))
+			damage(data)
+			check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
+			wantRepair(t, s)
+
+			var numbers []uint64
+			mustUpdate(t, s, func(tx *Tx) {
+				for item := range tx.Items() {
+					numbers = append(numbers, item.Seq)
+				}
+				check.Equal(t, string(tx.Chain("s")), `{"tip":"abc"}`)
+
+				ends := tx.queryRow(`SELECT count(*) FROM log WHERE line ->> 'id' IN ('line-0', 'line-199')`)
+				check.Equal(t, ends.number(0), 2)
+			})
+			check.Equal(t, numbers, []uint64{1, 2, 4})
+			check.Equal(t, check.Must(Repair(s.dir)), "")
+		})
 	}
 }

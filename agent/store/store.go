@@ -14,7 +14,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -28,9 +27,6 @@ const (
 	File     = settings.FileStore
 	FileLock = "calls.lock" // held during a transaction that writes
 )
-
-// damagedPrefix begins the names of the files that [Repair] has set aside.
-const damagedPrefix = File + ".damaged-"
 
 var (
 	// ErrNotSynced indicates a transaction that is committed, but that a crash of the machine may undo.
@@ -280,42 +276,4 @@ func syncFile(path string) error {
 		return err
 	}
 	return errors.Join(file.Sync(), file.Close())
-}
-
-// Repair renames the store of a home if it is damaged, so that the next call begins a new one. It returns a sentence
-// about the loss, or "".
-func Repair(dir string) (loss string, err error) {
-	s := New(dir)
-	var verdict string
-	err = s.View(func(tx *Tx) {
-		verdict = tx.queryRow("PRAGMA integrity_check(1)").text(0)
-		tx.checkTurns()
-	})
-	s.Close()
-
-	damaged := errors.Is(err, ErrDamaged) || (err == nil && verdict != "ok")
-	if !damaged {
-		return "", err
-	}
-
-	kept := filepath.Join(dir, damagedPrefix+NewID())
-	_ = os.Rename(s.path()+suffixWAL, kept+suffixWAL) // there may be none
-	if err := os.Rename(s.path(), kept); err != nil {
-		return "", fmt.Errorf("failed to move a corrupt file aside: %w", err)
-	}
-	return "The log and any unsubmitted records are corrupt and were moved to " + kept + ". " +
-		"That file may have the only copy of some records. It contains commands and arguments, " +
-		"and erasure and retention do not cover it.", nil
-}
-
-// DamagedFiles returns the paths of the files that [Repair] has set aside in a home. Nothing deletes them, because they
-// may have the only copy of some records.
-func DamagedFiles(dir string) (paths []string, err error) {
-	files, err := os.ReadDir(dir)
-	for _, file := range files {
-		if strings.HasPrefix(file.Name(), damagedPrefix) {
-			paths = append(paths, filepath.Join(dir, file.Name()))
-		}
-	}
-	return paths, err
 }
