@@ -254,6 +254,12 @@ func (o *Outbox) registrationProblem(agentID, publicKey string, registered wire.
 		advice = "an operator must register a key that has never been revoked, " +
 			"using `bizra access register --owner OWNER " +
 			agentID + "=" + publicKey + "`; to generate a new key, delete " + o.settings.KeyPath(agentID)
+
+		if registered.Revoked == 0 && registered.PublicKey != "" && registered.PublicKey != publicKey {
+			advice = fmt.Sprintf("restore %s from a backup, or replace the key with `bizra access revoke %s%s` and then "+
+				"`bizra access register --owner %s %[2]s=%[5]s%[3]s`", o.settings.KeyPath(agentID), agentID,
+				o.operatorKeyFlag(), registered.Owner, publicKey)
+		}
 	}
 
 	unknown := registered.AgentID == ""
@@ -270,6 +276,14 @@ func (o *Outbox) registrationProblem(agentID, publicKey string, registered wire.
 	case registered.PublicKey != publicKey:
 		return fmt.Sprintf("agent %s is registered with a different key in region %s: %s",
 			agentID, policy.Region, advice)
+	}
+	return ""
+}
+
+// operatorKeyFlag returns the flag with which the user signs as the operator of this machine's region, or "".
+func (o *Outbox) operatorKeyFlag() string {
+	if path := o.settings.Path(settings.FileApprover); !homefile.IsMissing(path) {
+		return " --operator-key " + path
 	}
 	return ""
 }

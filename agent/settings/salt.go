@@ -53,8 +53,7 @@ func readSecret(path string) ([]byte, error) {
 
 	// With another secret, every project would lose its memories, and every call would seem to be changed.
 	if lines := bytes.Fields(text); len(lines) > 1 && !bytes.Equal(lines[1], checksumOfSecret(secret)) {
-		return nil, fmt.Errorf("digest secret %s is corrupt: restore it from a backup, "+
-			"or rename it and run `bizra up` to get a new one", path)
+		return nil, fmt.Errorf("digest secret %s is corrupt; rename it first", path)
 	}
 	return secret, nil
 }

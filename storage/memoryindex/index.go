@@ -9,7 +9,6 @@ import (
 	"hash/maphash"
 	"io/fs"
 	"log/slog"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -161,7 +160,7 @@ func (x *Index) withOpenFile(ctx context.Context, f func(context.Context) error)
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	if _, err := os.Stat(x.path); errors.Is(err, fs.ErrNotExist) {
+	if sqlindex.IsMissing(x.path) {
 		x.remove()
 	}
 	if x.db == nil {
@@ -197,7 +196,7 @@ var errDamaged = errors.New("index rows are inconsistent")
 func (x *Index) removeIfDamaged(err error) bool {
 	damaged := errors.Is(err, errDamaged) || sqlindex.Unusable(err)
 	if damaged {
-		x.options.Log.Warn("the memory index is damaged or from another release; rebuilding it", "error", err)
+		x.options.Log.Warn("the memory index is damaged; rebuilding it from the ledger", "error", err)
 		x.remove()
 	}
 	return damaged

@@ -40,6 +40,13 @@ func Create(path string) (fs.FileInfo, error) {
 	return info, errors.Join(err, file.Close())
 }
 
+// IsMissing reports whether the file of an index or its checksums are missing.
+func IsMissing(path string) bool {
+	_, fileErr := os.Stat(path)
+	_, sumsErr := os.Stat(path + suffixSums)
+	return errors.Is(errors.Join(fileErr, sumsErr), fs.ErrNotExist)
+}
+
 // Open returns the database in a file, without connecting to it. Each connection uses a write-ahead log, does not sync
 // every commit, and applies the pragmas, such as "secure_delete(1)".
 func Open(path string, pragmas ...string) (*sql.DB, error) {

@@ -62,7 +62,7 @@ func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) wire.
 
 	result.Text = format.Count(len(differ), "call does", "calls do") + " not match the ledger: " +
 		strings.Join(list, ", ")
-	result.Advice = "find out who changed " + format.Tilde(home.Dir) + "/" + store.File
+	result.Advice = "find out who changed " + format.Tilde(home.Dir) + "/" + store.File + ", or check its disk"
 	if result.Severity == wire.SeverityWarning {
 		result.Advice = "unless they were recorded by a former team or reported twice by the agent CLI, " +
 			"someone added them to " + format.Tilde(home.Dir) + "/" + store.File
