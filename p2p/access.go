@@ -84,7 +84,8 @@ func Rules() []Rule {
 		{ProtocolPending, []Role{Voter}, "a voter collects pending requests from the other voters for an operator"},
 		{ProtocolBootstrap, Roles(), "served only by a server that has no region yet, " +
 			"and only to the holder of its login code"},
-		{ProtocolStatus, region, "a region's nodes compare clocks, progress and checkpoints"},
+		{ProtocolStatus, region, "a region's nodes compare clocks, progress and checkpoints; " +
+			"a voter relays the state of the other voters, and the leader's list of regions that are not signing"},
 		{ProtocolRead, region, "a node asks the leader for the log index that a linearizable read requires"},
 		{
 			ProtocolCertificates,

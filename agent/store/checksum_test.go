@@ -27,9 +27,7 @@ func TestChecksum_DetectsEveryFlippedBit(t *testing.T) {
 
 func TestReadStep_RefusesDamagedRecord(t *testing.T) {
 	for column, damage := range map[string]string{"steps": `'900', '800'`, "item": `'refund', 'refune'`} {
-		s := New(t.TempDir())
-		defer s.Close()
-
+		s := openStore(t, t.TempDir())
 		check.NoError(t, s.Update(t.Context(), func(tx *Tx) error {
 			step := Step{To: "computing", Data: json.RawMessage(`{"amount":900}`)}
 			check.NoError(t, tx.AddItem(&Item{Version: ItemVersion, Agent: "ada", Tool: "refund", Step: step}))

@@ -175,8 +175,10 @@ func (x *Index) Generation() string {
 
 // indexNextBatch adds the next entries. It returns the number of entries in the index, and whether there are more.
 // last is the result of the previous call; if the ledger has not grown since, indexNextBatch does nothing.
-func (x *Index) indexNextBatch(ctx context.Context, l fsm.ViewOpener, last int64) (next int64, more bool, err error) {
-	view, err := l.View()
+func (x *Index) indexNextBatch(
+	ctx context.Context, ledger fsm.ViewOpener, last int64,
+) (next int64, more bool, err error) {
+	view, err := ledger.View()
 	if err != nil {
 		return last, false, fmt.Errorf("read the ledger: %w", err)
 	}
@@ -217,7 +219,7 @@ func (x *Index) indexNextBatch(ctx context.Context, l fsm.ViewOpener, last int64
 		return w.addBatch(view, batch, next)
 	})
 	if errors.Is(err, errOtherLedger) && x.mustReopen() {
-		return x.indexNextBatch(ctx, l, -1)
+		return x.indexNextBatch(ctx, ledger, -1)
 	}
 	if err != nil {
 		return last, false, err

@@ -509,19 +509,19 @@ func (x *Index) queryValue(ctx context.Context, into any, query string, args ...
 // queryAll runs a query and returns a value for each row. columns returns the fields of a value for the columns of the
 // row.
 func queryAll[T any](
-	ctx context.Context, x *Index, query string, args []any, columns func(*T) []any,
+	ctx context.Context, index *Index, query string, args []any, columns func(*T) []any,
 ) (list []T, err error) {
-	if err := x.recreateIfDeleted(ctx); err != nil {
+	if err := index.recreateIfDeleted(ctx); err != nil {
 		return nil, err
 	}
 
-	x.reading.RLock()
-	defer x.reading.RUnlock()
+	index.reading.RLock()
+	defer index.reading.RUnlock()
 
 	within, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 
-	rows, err := x.db.QueryContext(within, query, args...)
+	rows, err := index.db.QueryContext(within, query, args...)
 	if err == nil {
 		for err == nil && rows.Next() {
 			var v T
@@ -535,7 +535,7 @@ func queryAll[T any](
 		err = ErrSlow
 	}
 	if err != nil {
-		return nil, fmt.Errorf("search calls: %w", x.noteDamage(err))
+		return nil, fmt.Errorf("search calls: %w", index.noteDamage(err))
 	}
 	return list, nil
 }

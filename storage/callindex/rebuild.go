@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
 
-// The next use of a damaged file sets it aside, and creates a new one. That begins with the intact calls of the machine's
-// log, because a workstation has its older commands nowhere else. All other rows come from the sources again.
+// The next use of a damaged file sets it aside, and creates a new one. That begins with the intact calls of the
+// machine's log, because a workstation has its older commands nowhere else. All other rows come from the sources again.
 
 // ErrDamaged indicates a damaged index. Its next use rebuilds it.
 var ErrDamaged = errors.New("the call index was damaged and is being rebuilt: try again in a moment")

@@ -56,6 +56,9 @@ type notes struct {
 }
 
 func openNotes(ctx context.Context, path string) (*notes, error) {
+	if _, err := sqlindex.Create(path); err != nil {
+		return nil, err
+	}
 	db, err := sqlindex.Open(path)
 	if err != nil {
 		return nil, err

@@ -43,7 +43,7 @@ func TestWorkstation_DamageGivesNoFalseAnswer(t *testing.T) {
 	home.calls = corpus.DecodeLines[wire.Call](t, home.readLog())
 	home.memories = corpus.DecodeLines[corpus.Memory](t, home.run("memory", "export"))
 	home.run("down", "--yes")
-	check.NoError(t, os.RemoveAll(filepath.Join(home.home, ".bizra/bin")))
+	check.NoError(t, os.RemoveAll(filepath.Join(home.home, ".bizra", "bin")))
 	copyTree(t, home.home, home.saved)
 
 	random := rand.New(rand.NewPCG(check.Seed(t), 0))
@@ -71,7 +71,7 @@ func TestWorkstation_DamageGivesNoFalseAnswer(t *testing.T) {
 // removePadding makes the log small, so that damage hits its calls.
 func removePadding(t *testing.T, home string) {
 	t.Helper()
-	db := check.Must(sql.Open("sqlite", filepath.Join(home, ".bizra/calls.db")))
+	db := check.Must(sql.Open("sqlite", filepath.Join(home, ".bizra", "calls.db")))
 	check.Must(db.ExecContext(t.Context(), `DELETE FROM log WHERE line ->> 'id' = 'padding'; VACUUM`))
 	check.NoError(t, db.Close())
 }

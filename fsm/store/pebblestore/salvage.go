@@ -30,7 +30,7 @@ func Salvage(dir string, spec store.Series) (iter.Seq[[]byte], error) {
 			log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{}),
 		}
 		set := newSeriesSet(vfs.Default, dir, health, []store.Series{spec}, 0)
-		defer set.close() //nolint:errcheck // the files were only read
+		defer set.close()
 
 		s := set.series[0]
 		indexStart, indexEnd := s.index.listSegments(names)

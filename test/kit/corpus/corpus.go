@@ -19,7 +19,7 @@ import (
 
 // What the files were made with.
 const (
-	Passphrase      = "correct horse battery" //nolint:gosec // it protects nothing
+	Passphrase      = "correct horse battery"
 	VoterAddress    = "/ip4/127.0.0.1/tcp/24420"
 	ReceiverAddress = "127.0.0.1:24318"
 )
@@ -27,7 +27,7 @@ const (
 // Path returns the path of a file in the corpus.
 func Path(t testing.TB, name string) string {
 	t.Helper()
-	return filepath.Join(program.Root(t), "test/testdata/v0.1.0", name)
+	return filepath.Join(program.Root(t), "test", "testdata", "v0.1.0", name)
 }
 
 // Read returns the content of a file in the corpus.

@@ -112,8 +112,9 @@ func Cases(t *testing.T, random *rand.Rand, path string, flips int, earlier []by
 	for range 1 + flips/20 {
 		offset := usedOffset(random, content)
 		other := usedOffset(random, content) / blockBytes * blockBytes
+		truncate := func(content []byte) []byte { return content[:offset] }
 		cases = append(cases, Zero(path, offset), overwrite(path, "misplace", offset, content[other:]),
-			newCase(path, fmt.Sprintf("truncate at %d", offset), func(content []byte) []byte { return content[:offset] }))
+			newCase(path, fmt.Sprintf("truncate at %d", offset), truncate))
 
 		if len(rewritten) > 0 {
 			start := rewritten[random.IntN(len(rewritten))]
