@@ -256,9 +256,9 @@ func (o *Outbox) registrationProblem(agentID, publicKey string, registered wire.
 			agentID + "=" + publicKey + "`; to generate a new key, delete " + o.settings.KeyPath(agentID)
 
 		if registered.Revoked == 0 && registered.PublicKey != "" && registered.PublicKey != publicKey {
-			advice = fmt.Sprintf("restore %s from a backup, or replace the key with `bizra access revoke %s%s` and then "+
-				"`bizra access register --owner %s %[2]s=%[5]s%[3]s`", o.settings.KeyPath(agentID), agentID,
-				o.operatorKeyFlag(), registered.Owner, publicKey)
+			advice = fmt.Sprintf("restore %s from a backup, or replace the key with `bizra access revoke %s%s` "+
+				"and then `bizra access register --owner %s %[2]s=%[5]s%[3]s`",
+				o.settings.KeyPath(agentID), agentID, o.operatorKeyFlag(), registered.Owner, publicKey)
 		}
 	}
 

@@ -55,7 +55,7 @@ func (s *Store) replaceFile(kept string) (items int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	defer os.RemoveAll(scratch) //nolint:errcheck // the repair has succeeded or failed by then
+	defer os.RemoveAll(scratch)
 
 	fresh := New(scratch)
 	err = fresh.Update(context.Background(), func(tx *Tx) error {
@@ -93,7 +93,7 @@ func (tx *Tx) copyReadableRows(path string) error {
 
 	old := &Tx{conn: source}
 	if old.checkSchema(); old.err != nil {
-		return nil //nolint:nilerr // the file is kept
+		return nil // the file is kept
 	}
 
 	var tables []string
