@@ -5,24 +5,47 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
 
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/protocol/entry"
 )
 
 // SignedFunc is [entry.Entry.AdmitsAttachment] for the ledger entry with an index.
 type SignedFunc func(index int64, digest [32]byte) (bool, error)
 
-// Repair makes the damaged store of a stopped voter usable again, and gives up what is lost; see [Store.Salvage].
-// erasures must list every erasure in the ledger. It is for a region that has no intact voter, and may be repeated
-// after a crash.
-func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
+// Repair makes the damaged store of a stopped voter usable again. It is for a region that has no intact voter.
+type Repair struct {
+	Entries        int64 // the size of the ledger; the region will use later indexes for other entries
+	HasLostEntries bool
+	IsSigned       SignedFunc
+	Erasures       []entry.Erasure // all that are in the ledger
+	LostErasures   []entry.Erasure // those of the lost entries
+
+	// The caller adds the attachments in these directories afterward. Each may be "".
+	Backup   string // a store
+	StateDir string // see [Log.RestoreTo]
+
+	// RemainsDir is created if the repair gives up something that no other source has.
+	RemainsDir string
+}
+
+// Run repairs the store in dir; see [Store.Salvage]. It removes a segment only after its replacement is durable, so it
+// may be repeated after a crash.
+func (r *Repair) Run(dir string) error {
 	store, err := load(dir)
 	if err != nil {
 		return fmt.Errorf("repair attachments: %w", err)
 	}
 
-	store.Forbid(erasures)
-	if err := ignoreDamage(store.verifySegments(store.isWrong)); err != nil {
+	// The voter would take a text that a lost erasure has overwritten for damage, so that record must go too.
+	store.Forbid(r.Erasures)
+	lost := entry.NewErasureSet(r.LostErasures)
+	mustGo := func(offset int64, rec *parsedRecord) bool {
+		return store.isWrong(offset, rec) || rec.entry >= r.Entries || rec.isCoveredBy(lost)
+	}
+	if err := ignoreDamage(store.verifySegments(mustGo)); err != nil {
 		return fmt.Errorf("repair attachments: %w", err)
 	}
 
@@ -34,9 +57,19 @@ func Repair(dir string, erasures []entry.Erasure, isSigned SignedFunc) error {
 		}
 	}
 
+	store.Forbid(slices.Concat(r.Erasures, r.LostErasures))
+	if err := r.keepRemains(store); err != nil {
+		return fmt.Errorf("keep the attachments that cannot be repaired: %w", err)
+	}
+
+	// The cursor may name a lost erasure, and would then hide the next ones.
+	if err := durable.RemoveIfExists(filepath.Join(dir, erasureCursorName)); err != nil {
+		return fmt.Errorf("repair attachments: %w", err)
+	}
+
 	store.hasManifest = true
 	store.isManifestStale = true
-	_, err = store.Salvage(isSigned)
+	_, err = store.Salvage(r.IsSigned)
 	return errors.Join(err, store.Close())
 }
 
@@ -60,10 +93,19 @@ func (s *Store) Salvage(isSigned SignedFunc) (removed []string, err error) {
 	return removed, s.Sync()
 }
 
-func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) error {
-	content, err := os.ReadFile(s.path(seg))
+// readSegment returns the content of a file that may be damaged. A missing one is empty.
+func readSegment(path string) ([]byte, error) {
+	content, err := os.ReadFile(path) //nolint:gosec // a file of a store
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: replace the file with a copy that skips bad sectors, or move it elsewhere", err)
+		return nil, fmt.Errorf("%w: replace the file with a copy that skips bad sectors, or move it elsewhere", err)
+	}
+	return content, nil
+}
+
+func (s *Store) salvageSegment(seg *segment, isSigned SignedFunc) error {
+	content, err := readSegment(s.path(seg))
+	if err != nil {
+		return err
 	}
 
 	intact, err := salvageRecords(content, isSigned)

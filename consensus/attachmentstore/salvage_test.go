@@ -23,7 +23,7 @@ func TestRepair_KeepsEveryIntactRecord(t *testing.T) {
 	} {
 		for _, isFinalized := range []bool{false, true} {
 			_, dir := newDamagedLog(t, fileDamages()[name], isFinalized)
-			check.NoError(t, attachmentstore.Repair(dir, nil, isNumberedRecord), verifyDir(dir))
+			check.NoError(t, repair(t, dir), verifyDir(dir))
 
 			store := openStore(t, dir)
 			records, _, err := store.ReadRange(0, recordCount, math.MaxInt64)
@@ -51,7 +51,7 @@ func TestRepair_IgnoresRecordInsideText(t *testing.T) {
 		return content
 	}}.applyTo(t, dir)
 
-	check.NoError(t, attachmentstore.Repair(dir, nil, isNumberedRecord))
+	check.NoError(t, repair(t, dir))
 	checkTexts(t, openStore(t, dir), 2, "text-2.")
 }
 
@@ -63,4 +63,9 @@ func TestCopyBefore_FindsRecordsBehindDamage(t *testing.T) {
 	checkTexts(t, store, damagedEntry)
 	checkTexts(t, store, damagedEntry+1, "text-11.")
 	checkTexts(t, store, recordCount-1)
+}
+
+func repair(t *testing.T, dir string) error {
+	r := attachmentstore.Repair{Entries: 1 << 40, IsSigned: isNumberedRecord, RemainsDir: t.TempDir()}
+	return r.Run(dir)
 }

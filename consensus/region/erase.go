@@ -170,6 +170,11 @@ func (r *Region) logCompletedErasures() {
 			if r.cfg.AwaitErased != nil && r.cfg.AwaitErased(r.ctx, report.entry) != nil {
 				return // the next start reports it
 			}
+			if kept := r.remainingKeptTexts(); len(kept) > 0 {
+				r.cfg.Logger.Warn("erased texts may remain in files that a repair has kept: delete them",
+					"entry", report.entry, "attachments", report.overwritten, "paths", kept)
+				continue
+			}
 			r.cfg.Logger.Info("erasure is complete on this voter",
 				"entry", report.entry, "attachments", report.overwritten)
 		case <-r.closing:

@@ -12,7 +12,6 @@ import (
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/protocol/entry"
 )
 
 // A region that has lost most of its disks can continue from one of them (docs/spec/decisions/0022). The surviving
@@ -288,15 +287,11 @@ func (r *Recovery) attachmentsDir() string {
 }
 
 // PrepareAttachments gives the data directory an attachment store with which a voter can start. It gives up the damaged
-// attachments, and copies those of a backup, except the erased ones. backup may be "".
-//
-// erasures must list every erasure in the ledger. kept is the number of ledger entries that the recovery keeps. Only
-// their attachments are copied, because later indexes will be reused for other entries.
-func (r *Recovery) PrepareAttachments(
-	backup string, kept int64, erasures []entry.Erasure, isSigned attachmentstore.SignedFunc,
-) error {
-	if r.AttachmentDamage != nil {
-		if err := attachmentstore.Repair(r.attachmentsDir(), erasures, isSigned); err != nil {
+// attachments and those of lost entries, and copies those of repair.Backup, except the erased ones.
+func (r *Recovery) PrepareAttachments(repair attachmentstore.Repair) error {
+	if r.AttachmentDamage != nil || repair.HasLostEntries {
+		repair.StateDir = r.Dir
+		if err := repair.Run(r.attachmentsDir()); err != nil {
 			return err
 		}
 	}
@@ -306,9 +301,9 @@ func (r *Recovery) PrepareAttachments(
 		return err
 	}
 
-	store.Forbid(erasures)
-	if backup != "" {
-		err = store.CopyBefore(backup, kept, isSigned)
+	store.Forbid(slices.Concat(repair.Erasures, repair.LostErasures))
+	if repair.Backup != "" {
+		err = store.CopyBefore(repair.Backup, repair.Entries, repair.IsSigned)
 	}
 	return errors.Join(err, store.Close())
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -90,7 +91,7 @@ func recoverVoter(d *disk, dataDir string) error {
 	}
 
 	if err == nil {
-		err = errors.Join(state.Sync(), r.PrepareAttachments("", 0, nil, nil), r.Install(r.Index))
+		err = errors.Join(state.Sync(), r.PrepareAttachments(attachmentstore.Repair{}), r.Install(r.Index))
 	}
 	return errors.Join(err, r.Close())
 }
@@ -205,7 +206,7 @@ func recoverReadReplica(d *disk, dataDir string) error {
 	}
 
 	if err == nil {
-		err = errors.Join(state.Sync(), r.PrepareAttachments("", 0, nil, nil), r.Install(r.Index))
+		err = errors.Join(state.Sync(), r.PrepareAttachments(attachmentstore.Repair{}), r.Install(r.Index))
 	}
 	return errors.Join(err, r.Close())
 }
@@ -300,7 +301,7 @@ func TestRecovery_CanBeRepeatedAfterFailedReplay(t *testing.T) {
 	state.onCmd = nil
 	plantFiles(t, dataDir, map[string]string{attachmentsName: ""})
 	check.ErrorIs(t, r.Replay(state), syscall.ENOTDIR)
-	check.ErrorIs(t, r.PrepareAttachments(t.TempDir(), 1, nil, nil), syscall.ENOTDIR)
+	check.ErrorIs(t, r.PrepareAttachments(attachmentstore.Repair{Backup: t.TempDir(), Entries: 1}), syscall.ENOTDIR)
 
 	check.NoError(t, os.Remove(AttachmentDir(dataDir)), r.Close(), recoverVoter(&disk{}, dataDir))
 	checkRecovered(t, dataDir, "the replay")

@@ -28,6 +28,7 @@ type Region struct {
 	logs          *logStore
 	replica       *replica
 	attachmentLog *attachmentstore.Log // opened by Start
+	keptTexts     []string             // see [FindKeptTexts]
 	erasure       pendingErasure
 	proposalGate  proposalGate
 	diskSpace     *diskMonitor
@@ -221,6 +222,7 @@ func (r *Region) openDataDir() error {
 		return err
 	}
 
+	r.keptTexts = FindKeptTexts(r.cfg.DataDir)
 	r.attachmentLog, err = attachmentstore.OpenLog(backing, r.path(attachmentsName), r.snapshots.latestIndex())
 	if err != nil {
 		return errors.Join(err, backing.Close())

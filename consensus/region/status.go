@@ -28,6 +28,8 @@ type ReplicaStatus struct {
 
 	AttachmentDamage error  // which attachment file is known to be damaged, or nil
 	StateDamage      string // which file of the state is known to be damaged, or ""
+
+	KeptTexts []string // see [FindKeptTexts]
 }
 
 // Status returns the current status.
@@ -58,6 +60,7 @@ func (r *Region) Status() ReplicaStatus {
 
 	status.AttachmentDamage = r.attachmentLog.Attachments.Damage()
 	status.StateDamage = r.knownStateDamage()
+	status.KeptTexts = r.remainingKeptTexts()
 	status.Leader = r.LeaderID()
 	status.Role = rf.State().String()
 	status.Term = rf.CurrentTerm()

@@ -82,6 +82,8 @@ type NodeStatus struct {
 	AttachmentsDamaged bool   `cbor:"23,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
 	StateDamage        string `cbor:"24,keyasint,omitempty"` // see [region.ReplicaStatus.StateDamage]
 
+	KeptTexts []string `cbor:"26,keyasint,omitempty"` // see [region.FindKeptTexts]
+
 	Survey *Survey `cbor:"25,keyasint,omitempty"` // if the request asked for it
 }
 
@@ -239,6 +241,7 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 
 		AttachmentsDamaged: raftStatus.AttachmentDamage != nil,
 		StateDamage:        raftStatus.StateDamage,
+		KeptTexts:          raftStatus.KeptTexts,
 	}
 	if free := raftStatus.Free; free != nil {
 		status.Disk = &DiskReport{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: raftStatus.DiskFreeMin}

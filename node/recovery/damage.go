@@ -52,23 +52,24 @@ func isStoreDamage(err error) bool {
 		slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
-// keepDamagedFiles keeps the files that the recovery is about to replace because of damage, in a new subdirectory.
+// keepDamagedFiles keeps the files that the recovery is about to replace because of damage, in a new subdirectory. It
+// leaves the attachments to [Recovery.prepareAttachments], because they must stay erasable.
 func (r *Recovery) keepDamagedFiles() error {
 	var paths []string
 	if r.Report.StateDamage != "" {
 		paths = append(paths, r.stateDir)
 	}
-	if r.Report.AttachmentDamage != "" || r.Report.Loss != nil {
-		paths = append(paths, region.AttachmentDir(r.dataDir.Dir), r.dataDir.Path(datadir.DirRaft))
+	if r.Report.Loss != nil {
+		paths = append(paths, r.dataDir.Path(datadir.DirRaft))
 	}
 	if r.Report.LogDamage != "" {
 		paths = append(paths, region.PointerPath(r.dataDir.Dir)) // the Raft store keeps its own files
 	}
-	if len(paths) == 0 {
+	if len(paths) == 0 && r.Report.AttachmentDamage == "" {
 		return nil
 	}
 
-	kept, err := os.MkdirTemp(r.dataDir.Dir, r.cfg.Env.Wall().UTC().Format("damaged-20060102-"))
+	kept, err := os.MkdirTemp(r.dataDir.Dir, region.KeptPrefix+r.cfg.Env.Wall().UTC().Format("20060102-"))
 	for _, path := range paths {
 		if err == nil {
 			err = keepTree(path, filepath.Join(kept, filepath.Base(path)))
@@ -80,6 +81,14 @@ func (r *Recovery) keepDamagedFiles() error {
 
 	r.Report.DamagedFiles = kept
 	return durable.SyncDirs(kept, r.dataDir.Dir)
+}
+
+// reportKeptFiles reports the texts that repairs have kept. It removes this one's subdirectory if that is empty.
+func (r *Recovery) reportKeptFiles() {
+	if os.Remove(r.Report.DamagedFiles) == nil {
+		r.Report.DamagedFiles = ""
+	}
+	r.Report.KeptTexts = region.FindKeptTexts(r.dataDir.Dir)
 }
 
 // keepTree durably copies a file or a directory, if it exists. It uses hard links, which need no space and work with
@@ -96,27 +105,10 @@ func keepTree(from, to string) error {
 			return durable.MkdirAll(to+relative, 0o700)
 		}
 
-		isOverwritten := filepath.Base(from) == datadir.DirRaft || filepath.Base(filepath.Dir(path)) == "staged"
+		isOverwritten := filepath.Base(from) == datadir.DirRaft
 		if !isOverwritten || vfs.Copy(vfs.Default, path, to+relative) != nil {
 			err = errors.Join(durable.RemoveIfExists(to+relative), vfs.LinkOrCopy(vfs.Default, path, to+relative))
 		}
 		return errors.Join(err, durable.SyncDirs(filepath.Dir(to+relative)))
 	})
-}
-
-// dropAttachments removes the survivor's attachment files, and returns the directory that has their copies. They
-// include those of lost entries, whose indexes the region will use again.
-func (r *Recovery) dropAttachments() (copies string, _ error) {
-	dir := region.AttachmentDir(r.dataDir.Dir)
-	files, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	}
-
-	for _, file := range files {
-		if !file.IsDir() {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, file.Name())))
-		}
-	}
-	return region.AttachmentDir(r.Report.DamagedFiles), err
 }

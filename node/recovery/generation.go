@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/registry"
@@ -74,6 +76,8 @@ func (r *Recovery) commit(ctx context.Context) error {
 	if err := r.prepareAttachments(ctx, entries); err != nil {
 		return err
 	}
+	r.reportKeptFiles()
+
 	if err := r.installWorkingCopy(ctx, applied, next); err != nil {
 		return err
 	}
@@ -228,20 +232,18 @@ func (r *Recovery) prepareAttachments(ctx context.Context, entries int64) error 
 		return err
 	}
 
-	sources := []string{""}
-	if r.cfg.Backup != "" {
-		sources[0] = r.cfg.Backup.AttachmentDir()
+	repair := attachmentstore.Repair{
+		Entries: entries, Erasures: erasures, RemainsDir: region.AttachmentDir(r.Report.DamagedFiles),
 	}
-	if r.Report.Loss != nil {
-		copies, err := r.dropAttachments()
-		if err != nil {
-			return err
-		}
-		sources = append(sources, copies)
+	if r.cfg.Backup != "" {
+		repair.Backup = r.cfg.Backup.AttachmentDir()
+	}
+	if loss := r.Report.Loss; loss != nil {
+		repair.HasLostEntries, repair.LostErasures = true, loss.erasures
 	}
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
-		isSigned := func(index int64, digest [32]byte) (bool, error) {
+		repair.IsSigned = func(index int64, digest [32]byte) (bool, error) {
 			if index >= entries {
 				return false, nil
 			}
@@ -253,10 +255,8 @@ func (r *Recovery) prepareAttachments(ctx context.Context, entries int64) error 
 			}
 			return err == nil && e.AdmitsAttachment(digest), err
 		}
-		for _, source := range sources {
-			if err := r.raft.PrepareAttachments(source, entries, erasures, isSigned); err != nil {
-				return err
-			}
+		if err := r.raft.PrepareAttachments(repair); err != nil {
+			return err
 		}
 
 		inputs, err := newStoppedNode(r.dataDir.Dir, v, nil).findAbsentInputs(ctx)

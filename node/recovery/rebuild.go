@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -15,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -271,5 +274,44 @@ func (b *rebuild) reportLoss() error {
 	}
 
 	b.Report.Loss = &Loss{First: kept, Entries: max(b.size-kept, 0)}
+	return b.findLostErasures(b.Report.Loss)
+}
+
+// findLostErasures adds the erasures that can still be read in the survivor's entry files to a loss.
+func (b *rebuild) findLostErasures(loss *Loss) error {
+	entries, err := pebblestore.Salvage(b.stateDir, ledger.EntrySeries())
+	if err != nil {
+		return err
+	}
+
+	for data := range entries {
+		e, err := entry.Parse(data)
+		if err != nil || e.Index < loss.First {
+			continue
+		}
+
+		if erasure, isErasure := e.Erasure(); isErasure {
+			loss.erasures = append(loss.erasures, erasure)
+			loss.Erasures = append(loss.Erasures, eraseCommand(&erasure))
+		}
+		if id, _, isForgotten := e.ForgottenMemory(); isForgotten {
+			loss.Erasures = append(loss.Erasures, "bizra memory forget "+id)
+		}
+	}
 	return nil
+}
+
+// eraseCommand returns the command that repeats an erasure.
+func eraseCommand(erasure *entry.Erasure) string {
+	words := []string{"bizra ledger erase"}
+	for _, digest := range erasure.Attachments {
+		words = append(words, hex.EncodeToString(digest[:]))
+	}
+	if erasure.Session != "" {
+		words = append(words, "--session", format.Shell(erasure.Session))
+	}
+	if erasure.Agent != "" {
+		words = append(words, "--agent", format.Shell(erasure.Agent))
+	}
+	return strings.Join(words, " ")
 }

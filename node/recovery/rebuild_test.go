@@ -68,7 +68,7 @@ func (s *survivor) openSessions(t *testing.T, count int) {
 	var proofs [][]byte
 	var texts []string
 	for i := range count {
-		text := attachment.Attachment{Text: fmt.Sprint("the reason of ", agent.AgentID, "-", i)}
+		text := attachment.Attachment{Text: fmt.Sprint("the reason of ", agent.AgentID, "-", i, ".")}
 		data := map[string]any{"region": "a", "session": fmt.Sprint(agent.AgentID, "-", i), "reason": check.Must(text.Digest()).Fields()}
 		proof := client.Proof{Envelope: agent.Sign(action.SessionOpen, data, ""), Attachments: []attachment.Attachment{text}}
 		proofs, texts = append(proofs, proof.Submission()), append(texts, text.Text)
@@ -219,7 +219,7 @@ func TestRebuild_RepairsEachDamagedFile(t *testing.T) {
 						t.Errorf("entry %d has the attachment %q, want %q", index, texts[index], want)
 					}
 				}
-				if len(damaged) > 0 && report.StateDamage+report.LogDamage+report.AttachmentDamage != "" {
+				if len(damaged) > 0 && report.StateDamage+report.LogDamage != "" {
 					requireKept(t, map[[32]byte]string{sha256.Sum256(damaged): name}, cfg.DataDir)
 				}
 			})
@@ -275,7 +275,6 @@ func TestRebuild_NamesEntriesThatNoSourceHas(t *testing.T) {
 	cfg := s.copyDataDir(t)
 	damageEntry(t, cfg.DataDir, s.entries[first])
 	damaged := contentDigests(t, filepath.Join(cfg.DataDir, datadir.DirState))
-	maps.Copy(damaged, contentDigests(t, filepath.Join(cfg.DataDir, "attachments")))
 
 	withoutBackup := cfg
 	withoutBackup.Backup = ""

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/storage/backup"
@@ -143,6 +144,8 @@ type Report struct {
 	Loss *Loss `json:"loss,omitempty"`
 	// DamagedFiles is the directory in which [Recovery.Commit] has kept the files that it replaced because of damage.
 	DamagedFiles string `json:"damaged_files,omitempty"`
+	// KeptTexts has the paths of the attachments that repairs could not recover. No erasure reaches them.
+	KeptTexts []string `json:"kept_texts,omitempty"`
 
 	// BackupErasures counts the attested erasures after the backup. [Recovery.Commit] applies them to it.
 	BackupErasures int `json:"backup_erasures,omitempty"`
@@ -170,6 +173,10 @@ type Loss struct {
 	First int64 `json:"first_entry"`
 	// Entries is a lower bound, because the damage or a crash may have cut the end of the survivor's files.
 	Entries int64 `json:"entries"`
+	// Erasures has a command that repeats each erasure among them, as far as they can still be read.
+	Erasures []string `json:"erasures,omitempty"`
+
+	erasures []entry.Erasure // the recovered node does not get the attachments that these cover
 }
 
 // Open restores the backup if the data directory has no ledger, adds the entries that it lacks to a copy of the state,
@@ -300,7 +307,8 @@ func (r *Recovery) prepareWorkingCopy(ctx context.Context) error {
 	return errors.Join(r.checkSurvivor(), r.checkEntryTimes(), r.checkSigners(), r.updateReport())
 }
 
-// checkWorkstation refuses to repair a region without an operator if any other node could hold its ledger.
+// checkWorkstation refuses to repair a region without an operator if any other node could hold its ledger, or if it
+// has lost entries.
 func (r *Recovery) checkWorkstation(ctx context.Context) error {
 	standing, err := r.readSurvivorState()
 	if err != nil {
@@ -312,7 +320,17 @@ func (r *Recovery) checkWorkstation(ctx context.Context) error {
 
 	r.Report.Resumed = false
 	r.Report.Intact = r.canStart(standing)
-	return errors.Join(r.checkLoss(), r.checkBackup(ctx))
+	if err := errors.Join(r.checkLoss(), r.checkBackup(ctx)); err != nil {
+		return err
+	}
+
+	// The same keys would sign other entries at the indexes of the lost ones.
+	if r.Report.Loss != nil || r.Report.UnreadLogEntries > 0 {
+		return fmt.Errorf("the damage has destroyed entries from %d on, so this region cannot continue. Nothing was "+
+			"changed. If you have a later backup, specify it with --backup. Otherwise, move %s elsewhere and keep it, "+
+			"because it has your records, and run `bizra up` to create a new region", r.machine.Size(), r.dataDir.Dir)
+	}
+	return nil
 }
 
 func (r *Recovery) checkLoss() error {

@@ -284,6 +284,9 @@ type VoterStatus struct {
 	BehindMillis int64 `json:"behind_ms,omitempty"`
 	// Retention holds the voter's --keep and --archive flags, or "" if unknown. It is also set for this node.
 	Retention string `json:"retention,omitempty"`
+	// KeptTexts has the paths on the voter where a repair has kept attachments that it could not recover. No erasure
+	// reaches them. It is also set for this node.
+	KeptTexts []string `json:"kept_texts,omitempty"`
 	// AttachmentsDamaged is set if the voter has found that it has lost attachments. It is also set for this node.
 	AttachmentsDamaged bool `json:"attachments_damaged,omitempty"`
 	// StateDamage names the damage that the voter has found in its state, if any. It is also set for this node.

@@ -37,6 +37,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkRecovery,
 		diag.checkDisks,
 		diag.checkAttachments,
+		diag.checkKeptTexts,
 		diag.checkStates,
 		diag.checkHorizon,
 		diag.checkRetention,

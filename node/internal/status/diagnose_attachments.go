@@ -2,10 +2,22 @@ package status
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
+
+// checkKeptTexts finds the voters on which a repair has kept attachments.
+func (d *diagnosis) checkKeptTexts() {
+	for _, v := range d.Voters {
+		if len(v.KeptTexts) > 0 {
+			d.add("texts-kept", wire.SeverityWarning, "A repair has kept texts on "+v.Name+" that cannot be erased",
+				"What it could not recover is in "+strings.Join(v.KeptTexts, ", ")+", and may have no other copy.",
+				"Take what you need from those files, and then delete them. Until then, no erasure is complete.")
+		}
+	}
+}
 
 // checkAttachments finds the voters that have lost attachments.
 func (d *diagnosis) checkAttachments() {

@@ -27,3 +27,14 @@ func TestDiagnose_NamesVoterWithDamagedAttachments(t *testing.T) {
 		}
 	}
 }
+
+func TestDiagnose_NamesKeptTexts(t *testing.T) {
+	voters := []wire.VoterStatus{{Name: "a-1", Suffrage: wire.RoleVoter, KeptTexts: []string{"/d/damaged-1/attachments"}}}
+	found := status.Diagnose(&wire.Status{Region: "a", Node: "a-1", Role: wire.RoleVoter, Voters: voters}, time.Now())
+
+	if !slices.ContainsFunc(found, func(f wire.Finding) bool {
+		return f.Code == "texts-kept" && strings.Contains(f.Detail, voters[0].KeptTexts[0])
+	}) {
+		t.Errorf("the findings are %+v, want one that names the files", found)
+	}
+}

@@ -243,6 +243,7 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		}
 		if v.PeerID == rp.Host.ID().String() {
 			v.WriteMillis = st.WriteTime.Milliseconds()
+			v.KeptTexts = st.KeptTexts
 			v.AttachmentsDamaged = st.AttachmentDamage != nil
 			v.StateDamage = st.StateDamage
 		}
@@ -470,6 +471,7 @@ func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []peerStatus) {
 				v.Disk = is.diskStatus()
 				v.WriteMillis = is.WriteMillis
 				v.Retention = is.Retention
+				v.KeptTexts = is.KeptTexts
 				v.AttachmentsDamaged = is.AttachmentsDamaged
 				v.StateDamage = is.StateDamage
 				v.BehindMillis = rp.ageOfEntry(is.Entries)

@@ -344,8 +344,8 @@ func (opts *eraseOptions) submitOrders(
 	return showErasure(cmd, receipt, errors.Join(incomplete, checkVotersIntact(cmd.Context(), region)))
 }
 
-// checkVotersIntact returns an error for each voter that is known to have damaged attachments, which may hide an erased
-// text. An operator who may not read the status learns nothing.
+// checkVotersIntact returns an error for each voter that is known to have damaged or kept attachments, which may hide
+// an erased text. An operator who may not read the status learns nothing.
 func checkVotersIntact(ctx context.Context, region *client.Client) (damage error) {
 	status, err := region.Status(ctx)
 	problem, _ := errors.AsType[*wire.Problem](err)
@@ -360,6 +360,10 @@ func checkVotersIntact(ctx context.Context, region *client.Client) (damage error
 		if voter.AttachmentsDamaged {
 			damage = errors.Join(damage, fmt.Errorf("%s has damaged attachments, so the text may remain on its disk: "+
 				"run `bizra status` to see how to replace it", terminal.Escape(voter.Name)))
+		}
+		for _, path := range voter.KeptTexts {
+			damage = errors.Join(damage, fmt.Errorf("the text may remain in %s on %s, which a repair has kept: "+
+				"delete that to complete the erasure", terminal.Escape(path), terminal.Escape(voter.Name)))
 		}
 	}
 	return damage

@@ -63,8 +63,9 @@ loss.
 an empty directory.
 
 If the ledger in that directory is damaged, it is rebuilt from the backup and from the node's own
-later entries. The damaged files are kept in a subdirectory. A workstation's own region is repaired
-in the same way, but needs no key and keeps its generation.
+later entries. The damaged files are kept in a subdirectory, without the texts that were recovered.
+A workstation's own region needs no key and keeps its generation, so it is repaired only if no entry
+is lost.
 
 The command uses only that directory, the backup, and attested entries from another region, once an
 operator there approves. It names surviving nodes that have more entries, shows what would be lost,
@@ -365,6 +366,22 @@ func describeLoss(loss *recovery.Loss) string {
 	return fmt.Sprintf("all entries from %d on (at least %d)", loss.First, loss.Entries)
 }
 
+// describeDamage prints what a repair has lost, and what it has kept.
+func describeDamage(w io.Writer, report *recovery.Report) {
+	if report.Loss != nil {
+		fmt.Fprintf(w, "Lost to the damage: %s.\n", describeLoss(report.Loss))
+		for _, command := range report.Loss.Erasures {
+			fmt.Fprintf(w, "Repeat this lost erasure:  %s\n", terminal.Escape(command))
+		}
+	}
+	if report.DamagedFiles != "" {
+		fmt.Fprintf(w, "The damaged files are kept in %s.\n", report.DamagedFiles)
+	}
+	for _, path := range report.KeptTexts {
+		fmt.Fprintf(w, "%s has texts that could not be recovered. No erasure is complete until you delete it.\n", path)
+	}
+}
+
 // recovered is the output of `bizra region recover --json`.
 type recovered struct {
 	*recovery.Report
@@ -385,13 +402,7 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 	return cli.Show(cmd, result, func(w io.Writer) {
 		fmt.Fprintf(w, "Recovered region %s%s with %s; its only voter is %s.\n",
 			report.Region, generation, describe.Entries(report.Entries), report.Survivor)
-		if report.Loss != nil {
-			fmt.Fprintf(w, "Lost to the damage: %s.\n", describeLoss(report.Loss))
-		}
-		if report.DamagedFiles != "" {
-			fmt.Fprintf(w, "The damaged files are kept in %s, which erasure and retention do not cover.\n",
-				report.DamagedFiles)
-		}
+		describeDamage(w, report)
 		if report.First > 0 {
 			fmt.Fprintf(w, "Keep the backup: it has the only copy of the entries before %d.\n", report.First)
 		}
