@@ -223,7 +223,8 @@ func (d *DataDir) load(identity []byte) (err error) {
 // damagedFileError returns the error for a file that cannot be decoded, as after a power failure during a copy.
 func damagedFileError(path string, cause error) error {
 	return fmt.Errorf("%s is damaged (%w): restore it from a copy of this file, or replace the node. "+
-		"For a voter, run `bizra invite voter --replace NAME`", path, cause)
+		"For a voter, run `bizra invite voter --replace NAME`. For a region's only voter, keep this directory, and "+
+		"restore a backup into a new one with `bizra region recover --backup DIR`", path, cause)
 }
 
 // UnrelatedDocumentError returns an [ErrUnusable] for a federation document that is well-formed, but not the ledger's.
