@@ -201,3 +201,27 @@ func TestErasure_MergesUnreadReports(t *testing.T) {
 		t.Errorf("the report is %+v, want 4 attachments up to entry 9", got)
 	}
 }
+
+func TestErasure_IsNotCompleteWhileRepairHasKeptTexts(t *testing.T) {
+	check.E2E(t)
+
+	reports := make(chan string, 16)
+	c := newRealCluster(t, withLongLog, func(n *realNode, cfg *Config) {
+		plantFiles(t, n.dataDir, map[string]string{KeptPrefix + "1/attachments/00000001": "a text"})
+		cfg.Logger = slog.New(callbackHandler{slog.DiscardHandler, func(message string) {
+			if strings.HasPrefix(message, "erasure is complete") || strings.HasPrefix(message, "erased texts may") {
+				reports <- message
+			}
+		}})
+	})
+
+	leader := c.awaitLeader()
+	c.mustOpenSessionWithReason(leader, c.fed.Agent("agent-1", 0), "s", "a text")
+	operator := c.fed.Operator("a", time.Now().UnixMilli())
+	c.mustAccept(leader, operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "session": "s"}, ""))
+
+	check.Eventually(t, check.Patience, "a report", func() bool { return len(reports) > 0 })
+	if report := <-reports; !strings.Contains(report, "a repair has kept") {
+		t.Errorf("the voter logged %q, want a warning", report)
+	}
+}

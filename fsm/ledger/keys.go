@@ -23,8 +23,11 @@ const numberBytes = 8
 
 // Series lists the append-only parts of the ledger.
 func Series() []store.Series {
-	return []store.Series{EntrySeries(), {Prefix: prefixHash, ValueBytes: tlog.HashSize}}
+	return []store.Series{EntrySeries(), HashSeries()}
 }
+
+// HashSeries returns the series that holds the hashes.
+func HashSeries() store.Series { return store.Series{Prefix: prefixHash, ValueBytes: tlog.HashSize} }
 
 // EntrySeries returns the series that holds the entries.
 func EntrySeries() store.Series { return store.Series{Prefix: prefixEntry} }

@@ -48,27 +48,45 @@ func (b *rebuild) rebuildState(ctx context.Context) (err error) {
 	if b.damaged, err = b.openSurvivorStore(); err != nil {
 		b.damaged = nil
 	} else {
-		defer b.damaged.Close() //nolint:errcheck // it was only read, and repeats its damage
+		defer b.damaged.Close()
 	}
 
 	b.findCertificate()
 	if err := b.replayBackup(ctx); err != nil {
 		return err
 	}
-	if err := b.openCopy(b.findDocument); err != nil {
+	if err := b.replaySurvivor(ctx); err != nil {
 		return err
 	}
-	if err := b.replayEntryFiles(ctx); err != nil {
-		return err
-	}
-	if err := b.resumeLog(ctx); err != nil {
-		return err
+
+	// A snapshot is the last resort, because a ledger that begins with one has no earlier entries.
+	if b.machine.Size() == 0 && b.cfg.Backup == "" {
+		if err := b.closeCopy(); err != nil {
+			return err
+		}
+		if err := b.importOwnSnapshot(ctx); err != nil {
+			return err
+		}
+		if err := b.replaySurvivor(ctx); err != nil {
+			return err
+		}
 	}
 
 	if b.machine.Size() == 0 {
 		return b.reportLoss()
 	}
 	return nil
+}
+
+// replaySurvivor opens the working copy, and continues it with the survivor's entry files and Raft log.
+func (b *rebuild) replaySurvivor(ctx context.Context) error {
+	if err := b.openCopy(b.findDocument); err != nil {
+		return err
+	}
+	if err := b.replayEntryFiles(ctx); err != nil {
+		return err
+	}
+	return b.resumeLog(ctx)
 }
 
 // replayBackup fills the working copy with the ledger of the backup. If that is unusable, the copy stays empty.

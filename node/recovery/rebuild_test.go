@@ -381,3 +381,48 @@ func TestRebuild_RepairsVoterOfFederation(t *testing.T) {
 	f.backUp()
 	f.wantValidArchive()
 }
+
+func TestRebuild_RepairsPrunedVoterFromOwnSnapshot(t *testing.T) {
+	check.E2E(t)
+
+	voter, _ := newPrunedVoter(t)
+	check.NoError(t, voter.Up(t.Context()))
+	check.Must(voter.PassDay(t.Context(), 2))
+	check.NoError(t, voter.Down())
+	want, _ := readLedger(t, voter.DataDir())
+
+	for _, pattern := range []string{"*.sst", "series-48-values*"} {
+		t.Run(pattern, func(t *testing.T) {
+			dir := t.TempDir()
+			check.NoError(t, copyPrivate(dir, voter.DataDir()))
+			path := check.Must(filepath.Glob(filepath.Join(dir, datadir.DirState, pattern)))[0]
+			damaged := check.Must(os.ReadFile(path))
+			damaged[len(damaged)-1] ^= 1
+			check.NoError(t, os.WriteFile(path, damaged, 0o600))
+			if pattern == "*.sst" {
+				check.NoError(t, os.Remove(path))
+			}
+
+			report, err := runRecovery(t.Context(), Config{DataDir: dir, Operator: voter.Operator})
+			check.NoError(t, err)
+			if report.StateDamage == "" || report.Loss != nil {
+				t.Errorf("the report is %+v, want damage and no loss", report)
+			}
+			got, _ := readLedger(t, dir)
+			check.Equal(t, got[:len(want)], want)
+			mustFsck(t, dir)
+			wantRecoveredOnce(t, dir)
+		})
+	}
+}
+
+func TestRebuild_RefusesStoreOfLaterPebble(t *testing.T) {
+	check.E2E(t)
+
+	dir := newStoppedVoter(t, fsmtest.New(1, 1))
+	marker := check.Must(filepath.Glob(filepath.Join(dir, datadir.DirState, "marker.format-version.*")))[0]
+	check.NoError(t, os.Rename(marker, marker[:len(marker)-3]+"999"))
+
+	_, err := runRecovery(t.Context(), Config{DataDir: dir})
+	wantError(t, "the recovery", err, "run the version of bizra that wrote it")
+}

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/atomicfs"
 
 	"github.com/bizra/bizra/fsm/store"
 )
@@ -174,4 +176,11 @@ func syncManifests(fs vfs.FS, dir string) error {
 		}
 	}
 	return nil
+}
+
+// hasLaterPebbleFormat reports whether a later Pebble has written the store in dir. Pebble has no error value for that.
+func hasLaterPebbleFormat(files vfs.FS, dir string) bool {
+	marker, err1 := atomicfs.ReadMarker(files, dir, "format-version")
+	version, err2 := strconv.ParseUint(marker, 10, 64)
+	return errors.Join(err1, err2) == nil && version > uint64(pebble.FormatNewest)
 }

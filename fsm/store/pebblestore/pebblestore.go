@@ -285,6 +285,9 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 		return err
 	}
 	if s.db, err = pebble.Open(dir, popts); err != nil {
+		if hasLaterPebbleFormat(s.fs, dir) {
+			return fmt.Errorf("%w: run the version of bizra that wrote it", err)
+		}
 		return markTableDamage(err)
 	}
 

@@ -26,10 +26,7 @@ func Salvage(dir string, spec store.Series) (iter.Seq[[]byte], error) {
 	slices.Sort(names)
 
 	return func(yield func([]byte) bool) {
-		health := &healthMonitor{
-			log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{}),
-		}
-		set := newSeriesSet(vfs.Default, dir, health, []store.Series{spec}, 0)
+		set := newSalvageSet(dir, spec)
 		defer set.close()
 
 		s := set.series[0]
@@ -51,6 +48,34 @@ func Salvage(dir string, spec store.Series) (iter.Seq[[]byte], error) {
 			yield(nil)
 		}
 	}, nil
+}
+
+// SalvageAt is [Salvage] for some positions in a series whose values have a fixed length. A position is the record's
+// number if the series began with record 0.
+func SalvageAt(dir string, spec store.Series, positions []int64) ([][]byte, error) {
+	names, err := vfs.Default.List(dir)
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+
+	set := newSalvageSet(dir, spec)
+	defer set.close()
+	s := set.series[0]
+	s.values.listSegments(names)
+
+	values := make([][]byte, len(positions))
+	for i, position := range positions {
+		if values[i], err = s.readValue(s.directReaders(), nil, position); err != nil {
+			return nil, err
+		}
+	}
+	return values, nil
+}
+
+func newSalvageSet(dir string, spec store.Series) *seriesSet {
+	health := &healthMonitor{log: slog.New(slog.DiscardHandler), onFatal: func(error) {}, failed: make(chan struct{})}
+	return newSeriesSet(vfs.Default, dir, health, []store.Series{spec}, 0)
 }
 
 // listSegments initializes f with the segment files among the sorted names, even if some are missing or too short. It

@@ -403,7 +403,7 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		fmt.Fprintf(w, "Recovered region %s%s with %s; its only voter is %s.\n",
 			report.Region, generation, describe.Entries(report.Entries), report.Survivor)
 		describeDamage(w, report)
-		if report.First > 0 {
+		if report.First > 0 && (opts.backup != "" || report.StateDamage == "") {
 			fmt.Fprintf(w, "Keep the backup: it has the only copy of the entries before %d.\n", report.First)
 		}
 		if report.Erased > 0 {
