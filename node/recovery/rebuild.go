@@ -146,7 +146,9 @@ func (b *rebuild) findDocument(digest [32]byte) ([]byte, bool) {
 func (b *rebuild) findCertificate() {
 	consider := func(note []byte) {
 		if point, err := checkpoint.ParseUnverified(note); err == nil && point.Size > b.certified.Size {
-			b.note, b.certified, b.size = note, *point, point.Size
+			b.note = note
+			b.certified = *point
+			b.size = point.Size
 		}
 	}
 
