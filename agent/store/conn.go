@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -50,7 +51,7 @@ const (
 	suffixJournal = "-journal"
 
 	// A commit writes each page that it touches in full, and most rows are far smaller than the default of 4 KiB.
-	pageBytes       = "1024"
+	pageBytes       = 1024
 	checkpointPages = "4000" // of the write-ahead log; as many bytes as with SQLite's defaults
 
 	busyMillis      = "5000" // how long a statement waits for the locks of SQLite
@@ -310,7 +311,7 @@ func (s *Store) create() error {
 }
 
 func writeSchema(path string, isSharedDir bool) error {
-	fresh, err := open(path, "&_pragma=synchronous(OFF)&_pragma=page_size("+pageBytes+")")
+	fresh, err := open(path, "&_pragma=synchronous(OFF)&_pragma=page_size("+strconv.Itoa(pageBytes)+")")
 	if err != nil {
 		return err
 	}
@@ -339,7 +340,8 @@ func codeOf(err error) int {
 // file.
 func (s *Store) classifyError(err error) error {
 	switch code := codeOf(err); {
-	case code == sqlite3.SQLITE_CORRUPT || code == sqlite3.SQLITE_NOTADB:
+	// Every statement is valid for the schema, so a general error means that the header or the schema is damaged.
+	case code == sqlite3.SQLITE_CORRUPT || code == sqlite3.SQLITE_NOTADB || code == sqlite3.SQLITE_ERROR:
 		err = fmt.Errorf("%w (%w)", ErrDamaged, err)
 	case code == sqlite3.SQLITE_FULL, code == sqlite3.SQLITE_IOERR && hasNoRoom(s.dir):
 		err = syscall.ENOSPC

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/sqlitefile"
 )
 
 // damagedPrefix begins the names of the files that [Repair] has set aside.
@@ -83,13 +84,19 @@ func (s *Store) replaceFile(kept string) (items int, err error) {
 	return items, durable.SyncDirs(s.dir)
 }
 
-// copyReadableRows fills a new store from a damaged file. It reads nothing of a file whose tables were modified.
+// copyReadableRows fills a new store from a damaged file. SQLite reads nothing of a file whose tables were
+// modified.
 func (tx *Tx) copyReadableRows(path string) error {
 	source, err := tx.openCopy(path)
 	if source == nil {
 		return err
 	}
 	defer source.close()
+
+	// The items come first, so that the copy of sqlite_sequence covers their numbers.
+	if err := (sqlitefile.File{Path: path, PageBytes: pageBytes}).VisitRows(tx.copyIfItem); err != nil {
+		return err
+	}
 
 	old := &Tx{conn: source}
 	if old.checkSchema(); old.err != nil {
@@ -105,6 +112,20 @@ func (tx *Tx) copyReadableRows(path string) error {
 		for _, r := range readRows(source, table) {
 			tx.copyRow(table, r)
 		}
+	}
+	return nil
+}
+
+// copyIfItem copies a row of any table if it is an intact item, which SQLite may be unable to reach.
+func (tx *Tx) copyIfItem(stored sqlitefile.Row) error {
+	const columns, itemColumn, stepColumn = 5, 3, 4
+	if len(stored.Columns) != columns {
+		return nil
+	}
+
+	texts := row{string(stored.Columns[itemColumn]), string(stored.Columns[stepColumn])}
+	if item := (Item{}); texts.decode(0, &item) && item.Version == ItemVersion {
+		tx.copyRow("outbox", row{stored.ID, item.Agent, item.Session, texts[0], texts[1]})
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -126,6 +127,46 @@ func TestRepair_KeepsReadableRows(t *testing.T) {
 			})
 			check.Equal(t, numbers, []uint64{1, 2, 4})
 			check.Equal(t, check.Must(Repair(s.dir)), "")
+		})
+	}
+}
+
+func TestRepair_KeepsItemsThatSQLiteCannotReach(t *testing.T) {
+	const items, schemaFormatByte = 20, 47
+	s := openStore(t, t.TempDir())
+	var root int64
+	mustUpdate(t, s, func(tx *Tx) {
+		for range items {
+			step := Step{To: "computing", Data: []byte(`"` + strings.Repeat("long ", 300) + `"`)}
+			check.NoError(t, tx.AddItem(&Item{Version: ItemVersion, Agent: "ada", Step: step}))
+		}
+		root = tx.queryRow("SELECT rootpage FROM sqlite_schema WHERE name = 'outbox'").number(0)
+	})
+	s.Close()
+	intact := check.Must(os.ReadFile(s.path()))
+
+	for name, damage := range map[string]func(data []byte){
+		"schema format": func(data []byte) { data[schemaFormatByte] ^= 1 },
+		"schema":        func(data []byte) { data[bytes.Index(data, []byte("CREATE TABLE pauses"))] ^= 1 },
+		"root page":     func(data []byte) { clear(data[(root-1)*pageBytes:][:pageBytes]) },
+		"first block":   func(data []byte) { clear(data[:4*pageBytes]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openStore(t, t.TempDir())
+			data := slices.Clone(intact)
+			damage(data)
+			check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
+			check.Must(Repair(s.dir))
+
+			readable := 0
+			mustUpdate(t, s, func(tx *Tx) {
+				for item := range tx.Items() {
+					if tx.ReadStep(item); item.Step.To == "computing" {
+						readable++
+					}
+				}
+			})
+			check.Equal(t, readable, items)
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/sqlitefile"
 	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
 
@@ -118,8 +119,8 @@ func (x *Index) salvage(ctx context.Context) error {
 		})
 	}
 
-	visit := func(columns [][]byte) error {
-		if row := x.decodeLogged(columns); row != nil {
+	visit := func(stored sqlitefile.Row) error {
+		if row := x.decodeLogged(stored.Columns); row != nil {
 			batch = append(batch, row)
 		}
 		if len(batch) < callsAtATime {

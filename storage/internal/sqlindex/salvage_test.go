@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/internal/sqlitefile"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -26,9 +27,9 @@ func writeTexts(t testing.TB, texts ...string) string {
 
 func salvageTexts(t *testing.T, path string) (texts []string) {
 	t.Helper()
-	visit := func(columns [][]byte) error {
-		if len(columns) == 2 {
-			texts = append(texts, string(columns[1]))
+	visit := func(row sqlitefile.Row) error {
+		if len(row.Columns) == 2 {
+			texts = append(texts, string(row.Columns[1]))
 		}
 		return nil
 	}
@@ -52,7 +53,7 @@ func TestSalvage_ReadsRowsOfEverySize(t *testing.T) {
 func TestSalvage_KeepsFileUntilRowsAreStored(t *testing.T) {
 	path := writeTexts(t, "only copy")
 	check.NoError(t, SetAside(path))
-	err := Salvage(path, func([][]byte) error { return nil }, func() error { return os.ErrPermission })
+	err := Salvage(path, func(sqlitefile.Row) error { return nil }, func() error { return os.ErrPermission })
 	check.ErrorIs(t, err, os.ErrPermission)
 
 	check.NoError(t, os.WriteFile(path, nil, 0o600))
