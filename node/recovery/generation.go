@@ -234,6 +234,7 @@ func (r *Recovery) prepareAttachments(ctx context.Context, entries int64) error 
 
 	repair := attachmentstore.Repair{
 		Entries: entries, Erasures: erasures, RemainsDir: region.AttachmentDir(r.Report.DamagedFiles),
+		HasLostEntries: r.Report.UnreadLogEntries > 0,
 	}
 	if r.cfg.Backup != "" {
 		repair.Backup = r.cfg.Backup.AttachmentDir()

@@ -1,0 +1,66 @@
+package recovery
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// crashed is a [survivor] whose state does not have its last entries, because they were not flushed.
+type crashed struct {
+	*survivor
+	flushedDir string // a copy of the state
+	flushed    int    // the number of entries in it
+}
+
+func newCrashed(t *testing.T) *crashed {
+	s := newSurvivor(t, nil)
+	c := &crashed{survivor: s, flushedDir: t.TempDir(), flushed: len(s.entries)}
+	check.NoError(t, copyPrivate(c.flushedDir, filepath.Join(s.DataDir(), datadir.DirState)))
+
+	check.NoError(t, s.Up(t.Context()))
+	for range 5 {
+		s.openSessions(t, 2)
+	}
+	check.Must(s.Prune(t.Context()))
+	check.NoError(t, s.Down())
+	s.entries, _ = readLedger(t, s.DataDir())
+	return c
+}
+
+// afterPowerLoss returns a copy of the data directory in which only the Raft log has the last entries.
+func (c *crashed) afterPowerLoss(t *testing.T) Config {
+	cfg := c.copyDataDir(t)
+	state := filepath.Join(cfg.DataDir, datadir.DirState)
+	check.NoError(t, os.RemoveAll(state), copyPrivate(state, c.flushedDir))
+	return cfg
+}
+
+// damageCommand damages the Raft entry that has produced a ledger entry.
+func (s *survivor) damageCommand(t *testing.T, dir string, index int) {
+	t.Helper()
+	proof := check.Must(entry.Parse(s.entries[index])).Envelope.Canonical()
+	flipBitIn(t, filepath.Join(dir, datadir.DirRaft, "wal", "*.wal"), proof)
+}
+
+// The region uses the indexes of the lost entries again, so their attachments must not stay.
+func TestRepair_RemovesTextsOfUnreadRaftEntries(t *testing.T) {
+	check.E2E(t)
+
+	c := newCrashed(t)
+	cfg := c.afterPowerLoss(t)
+	first := len(c.entries) - 6
+	c.damageCommand(t, cfg.DataDir, first)
+
+	report := check.Must(runRecovery(t.Context(), cfg))
+	if report.UnreadLogEntries == 0 || len(report.KeptTexts) == 0 {
+		t.Errorf("the report is %+v, want unread entries and kept texts", report)
+	}
+	maps.DeleteFunc(c.texts, func(index int64, _ string) bool { return index >= int64(first) })
+	check.Equal(t, c.requireEntries(t, cfg.DataDir, first), c.texts)
+}
