@@ -92,7 +92,7 @@ func openRecovery(
 	}
 
 	// The next command must follow both the log and the snapshot.
-	r.Term = r.stored.term
+	r.Term = max(r.stored.term, bootstrapIndexTerm) // a damaged store may have lost its term
 	r.Index = r.stored.last + 1
 	if p := store.latest(); p != nil {
 		r.Term = max(r.Term, p.Term)

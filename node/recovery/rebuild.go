@@ -40,6 +40,8 @@ type rebuild struct {
 	size       int64 // the survivor had at least so many entries
 	isComplete bool  // the working copy has all of them, or the Raft log has the rest
 	backupErr  error // why the backup was of no use
+
+	isEndUnknown bool // the unreadable part of the Raft log may have had later entries
 }
 
 // rebuildState creates and opens the working copy. [rebuild.reportLoss] says what it lacks.
@@ -86,6 +88,8 @@ func (b *rebuild) replaySurvivor(ctx context.Context) error {
 	if err := b.replayEntryFiles(ctx); err != nil {
 		return err
 	}
+
+	b.isEndUnknown = false // an earlier attempt may have set it
 	return b.resumeLog(ctx)
 }
 
@@ -272,9 +276,10 @@ func (b *rebuild) resumeLog(ctx context.Context) error {
 func (b *rebuild) skipLog() error {
 	isTruncated := region.IsDamaged(b.damage) // the entry files may then end too early
 	b.isComplete = b.machine.Size() == b.size && b.size > 0 && !isTruncated
+	b.isEndUnknown = b.raft.Damage != nil
 
 	index := b.raft.Index - 1
-	if b.isComplete && b.raft.Damage == nil {
+	if b.isComplete && !b.isEndUnknown {
 		index = b.raft.SnapshotIndex()
 	}
 	_, err := b.machine.Apply([]fsm.Command{{Index: index, Term: b.raft.Term, Data: fsm.EncodeProofs(0, nil)}})
@@ -286,6 +291,9 @@ func (b *rebuild) skipLog() error {
 func (b *rebuild) reportLoss() error {
 	kept := b.machine.Size()
 	if kept >= b.size && (b.isComplete || kept > b.Report.Own) {
+		if b.isEndUnknown {
+			b.Report.Loss = &Loss{First: kept}
+		}
 		return nil
 	}
 	if b.backupErr != nil {

@@ -41,6 +41,12 @@ func (c *crashed) afterPowerLoss(t *testing.T) Config {
 	return cfg
 }
 
+// destroyLog makes the whole Raft log unreadable.
+func destroyLog(t *testing.T, dir string) {
+	t.Helper()
+	check.NoError(t, os.Truncate(filepath.Join(dir, datadir.DirRaft, "wal", "wal-meta.db"), 100))
+}
+
 // damageCommand damages the Raft entry that has produced a ledger entry.
 func (s *survivor) damageCommand(t *testing.T, dir string, index int) {
 	t.Helper()
@@ -63,4 +69,24 @@ func TestRepair_RemovesTextsOfUnreadRaftEntries(t *testing.T) {
 	}
 	maps.DeleteFunc(c.texts, func(index int64, _ string) bool { return index >= int64(first) })
 	check.Equal(t, c.requireEntries(t, cfg.DataDir, first), c.texts)
+}
+
+// Nothing shows whether the Raft log had entries beyond the entry files.
+func TestRepair_ReportsPossibleLossWithoutStateAndLog(t *testing.T) {
+	check.E2E(t)
+
+	c := newCrashed(t)
+	cfg := c.afterPowerLoss(t)
+	destroyLog(t, cfg.DataDir)
+	damageEntry(t, cfg.DataDir, c.entries[10])
+
+	workstation := cfg
+	workstation.Operator = nil
+	_, err := runRecovery(t.Context(), workstation)
+	wantError(t, "the repair of a workstation", err, "may have destroyed entries")
+
+	report := check.Must(runRecovery(t.Context(), cfg))
+	check.Equal(t, report.Loss, &Loss{First: int64(c.flushed)})
+	c.requireEntries(t, cfg.DataDir, c.flushed)
+	wantRecoveredOnce(t, cfg.DataDir)
 }

@@ -326,9 +326,10 @@ func (r *Recovery) checkWorkstation(ctx context.Context) error {
 
 	// The same keys would sign other entries at the indexes of the lost ones.
 	if r.Report.Loss != nil || r.Report.UnreadLogEntries > 0 {
-		return fmt.Errorf("the damage has destroyed entries from %d on, so this region cannot continue. Nothing was "+
-			"changed. If you have a later backup, specify it with --backup. Otherwise, move %s elsewhere and keep it, "+
-			"because it has your records, and run `bizra up` to create a new region", r.machine.Size(), r.dataDir.Dir)
+		return fmt.Errorf("the damage may have destroyed entries from %d on, so this region cannot continue. "+
+			"Nothing was changed. If you have a later backup, specify it with --backup. Otherwise, move %s elsewhere "+
+			"and keep it, because it has your records, and run `bizra up` to create a new region",
+			r.machine.Size(), r.dataDir.Dir)
 	}
 	return nil
 }

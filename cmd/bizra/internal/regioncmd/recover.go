@@ -313,8 +313,9 @@ func (opts *recoverOptions) listWarnings(report *recovery.Report) (warnings []st
 		}
 	}
 	if report.Loss != nil {
-		warnings = append(warnings, describeLoss(report.Loss)+" will be LOST, because the first is damaged, and "+
-			"neither the backup nor the Raft log has it. If you have a later backup or another node, use that instead.")
+		warnings = append(warnings, describeLoss(report.Loss)+" will be LOST, because neither the entry files, the "+
+			"backup nor the Raft log can supply the first. If you have a later backup or another node, use that "+
+			"instead.")
 	}
 	if report.LogDamage != "" {
 		warnings = append(warnings, "this voter's Raft log is damaged ("+report.LogDamage+"). If another voter has an "+
