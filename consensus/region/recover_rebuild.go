@@ -12,15 +12,24 @@ import (
 // If the survivor's state is damaged, the caller rebuilds it from ledger entries. It then has to find the position in
 // the Raft log from which [Recovery.Replay] continues.
 
-// Commands yields the commands in the Raft log, up to the first entry that cannot be read.
-func (r *Recovery) Commands(yield func(fsm.Command) bool) {
-	index, err := r.log.FirstIndex()
-	for ; err == nil && index <= r.stored.last; index++ {
+// Commands yields the readable commands in the Raft log. With each, it reports whether an entry since the previous
+// command is unreadable.
+func (r *Recovery) Commands(yield func(command fsm.Command, followsGap bool) bool) {
+	first, err := r.log.FirstIndex()
+	if err != nil || first == 0 {
+		return
+	}
+
+	followsGap := false
+	for index := first; index <= r.stored.last; index++ {
 		var entry raft.Log
-		err = r.log.GetLog(index, &entry)
-		isCommand := err == nil && entry.Type == raft.LogCommand
-		if isCommand && !yield(fsm.Command{Index: entry.Index, Term: entry.Term, Data: entry.Data}) {
-			return
+		if err := r.log.GetLog(index, &entry); err != nil {
+			followsGap = true
+		} else if entry.Type == raft.LogCommand {
+			if !yield(fsm.Command{Index: entry.Index, Term: entry.Term, Data: entry.Data}, followsGap) {
+				return
+			}
+			followsGap = false
 		}
 	}
 }

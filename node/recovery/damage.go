@@ -56,7 +56,7 @@ func isStoreDamage(err error) bool {
 // leaves the attachments to [Recovery.prepareAttachments], because they must stay erasable.
 func (r *Recovery) keepDamagedFiles() error {
 	var paths []string
-	if r.Report.StateDamage != "" {
+	if r.Report.StateDamage != "" || r.Report.Loss != nil || r.Report.UnreadLogEntries > 0 {
 		paths = append(paths, r.stateDir)
 	}
 	if r.Report.Loss != nil {

@@ -80,6 +80,24 @@ func (b *rebuild) rebuildState(ctx context.Context) (err error) {
 	return nil
 }
 
+// replayUnflushed opens the copy of an intact state whose Raft log is damaged. After a crash, the entry files may have
+// entries that the state does not count yet, and that the log can no longer supply.
+func (r *Recovery) replayUnflushed(ctx context.Context) error {
+	b := &rebuild{Recovery: r}
+	if err := r.openCopy(b.findDocument); err != nil {
+		return err
+	}
+
+	flushed := r.machine.Size()
+	b.findCertificate()
+	if err := b.replayEntryFiles(ctx); err != nil || r.machine.Size() == flushed {
+		return err
+	}
+
+	r.rebuild = b
+	return b.resumeLog(ctx)
+}
+
 // replaySurvivor opens the working copy, and continues it with the survivor's entry files and Raft log.
 func (b *rebuild) replaySurvivor(ctx context.Context) error {
 	if err := b.openCopy(b.findDocument); err != nil {
@@ -242,7 +260,10 @@ func (b *rebuild) resumeLog(ctx context.Context) error {
 		return err
 	}
 
-	for command := range b.raft.Commands {
+	for command, followsGap := range b.raft.Commands {
+		if b.isComplete && followsGap {
+			break
+		}
 		if !b.isComplete {
 			if command.Data, b.isComplete = fsm.RestOfCommand(command.Data, last); !b.isComplete {
 				continue

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"crypto/sha256"
 	"maps"
 	"os"
 	"path/filepath"
@@ -41,6 +42,16 @@ func (c *crashed) afterPowerLoss(t *testing.T) Config {
 	return cfg
 }
 
+// afterKill is [crashed.afterPowerLoss], except that the entry files have all entries.
+func (c *crashed) afterKill(t *testing.T) Config {
+	cfg := c.afterPowerLoss(t)
+	for _, path := range check.Must(filepath.Glob(filepath.Join(c.DataDir(), datadir.DirState, "series-*"))) {
+		to := filepath.Join(cfg.DataDir, datadir.DirState, filepath.Base(path))
+		check.NoError(t, os.WriteFile(to, check.Must(os.ReadFile(path)), 0o600))
+	}
+	return cfg
+}
+
 // destroyLog makes the whole Raft log unreadable.
 func destroyLog(t *testing.T, dir string) {
 	t.Helper()
@@ -69,6 +80,41 @@ func TestRepair_RemovesTextsOfUnreadRaftEntries(t *testing.T) {
 	}
 	maps.DeleteFunc(c.texts, func(index int64, _ string) bool { return index >= int64(first) })
 	check.Equal(t, c.requireEntries(t, cfg.DataDir, first), c.texts)
+}
+
+func TestRepair_ReplaysUnflushedEntries(t *testing.T) {
+	check.E2E(t)
+
+	c := newCrashed(t)
+	t.Run("one damaged Raft entry on a workstation", func(t *testing.T) {
+		cfg := Config{DataDir: c.afterKill(t).DataDir}
+		c.damageCommand(t, cfg.DataDir, len(c.entries)-6)
+
+		check.Must(runRecovery(t.Context(), cfg))
+		check.Equal(t, c.requireEntries(t, cfg.DataDir, len(c.entries)), c.texts)
+	})
+
+	t.Run("no Raft log and no backup", func(t *testing.T) {
+		cfg := c.afterKill(t)
+		cfg.Backup = ""
+		destroyLog(t, cfg.DataDir)
+
+		report := check.Must(runRecovery(t.Context(), cfg))
+		check.Equal(t, report.Loss, &Loss{First: int64(len(c.entries))})
+		check.Equal(t, c.requireEntries(t, cfg.DataDir, len(c.entries)), c.texts)
+		wantRecoveredOnce(t, cfg.DataDir)
+	})
+
+	t.Run("the same entry damaged in both", func(t *testing.T) {
+		cfg := c.afterKill(t)
+		c.damageCommand(t, cfg.DataDir, c.flushed)
+		damageEntry(t, cfg.DataDir, c.entries[c.flushed])
+		path := check.Must(filepath.Glob(filepath.Join(cfg.DataDir, datadir.DirState, "series-45-values*")))[0]
+		damaged := map[[32]byte]string{sha256.Sum256(check.Must(os.ReadFile(path))): path}
+
+		report := check.Must(runRecovery(t.Context(), cfg))
+		requireKept(t, damaged, report.DamagedFiles)
+	})
 }
 
 // Nothing shows whether the Raft log had entries beyond the entry files.

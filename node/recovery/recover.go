@@ -96,7 +96,7 @@ type Recovery struct {
 	host    host.Host // while the region's nodes are asked
 
 	stateDir string   // the survivor's store
-	rebuild  *rebuild // nil unless that is damaged
+	rebuild  *rebuild // nil unless that is damaged, or its unflushed entries were replayed
 
 	// The working copy; both are nil while it is closed.
 	store   store.Store
@@ -367,9 +367,7 @@ func (r *Recovery) copyState(ctx context.Context) (err error) {
 		r.rebuild = &rebuild{Recovery: r, damage: err}
 		err = r.rebuild.rebuildState(ctx)
 	} else if err == nil {
-		if err = r.copyStore(r.stateDir, r.raft.Dir); err == nil {
-			err = r.openCopy(nil)
-		}
+		err = r.copyIntactState(ctx)
 	}
 	if err != nil {
 		return err
@@ -377,6 +375,16 @@ func (r *Recovery) copyState(ctx context.Context) (err error) {
 
 	r.Report.Own = r.machine.Size()
 	return nil
+}
+
+func (r *Recovery) copyIntactState(ctx context.Context) error {
+	if err := r.copyStore(r.stateDir, r.raft.Dir); err != nil {
+		return err
+	}
+	if r.raft.Damage != nil {
+		return r.replayUnflushed(ctx)
+	}
+	return r.openCopy(nil)
 }
 
 func (r *Recovery) copyStore(from, to string) error {
