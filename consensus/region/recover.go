@@ -353,6 +353,9 @@ func (r *Recovery) Install(applied uint64) error {
 	if err := snaps.removeLeftovers(); err != nil {
 		return err
 	}
+	if err := r.releaseStaged(applied); err != nil {
+		return err
+	}
 	if r.Damage != nil {
 		return r.replaceDamagedLog()
 	}
@@ -365,6 +368,16 @@ func (r *Recovery) Install(applied uint64) error {
 		return err
 	}
 	return snaps.disk.rename(r.newRaftDir, filepath.Join(filepath.Dir(r.newRaftDir), raftName))
+}
+
+// releaseStaged overwrites the staged attachments, which the installed snapshot has made obsolete. Those of lost
+// entries would otherwise stay, because no erasure names them.
+func (r *Recovery) releaseStaged(snapshot uint64) error {
+	log, err := attachmentstore.LoadLog(r.log, r.attachmentsDir(), snapshot)
+	if err != nil {
+		return err
+	}
+	return log.Release(snapshot)
 }
 
 // closeLog closes the Raft store, and unsets it so that Close does not close it again.

@@ -1,12 +1,14 @@
 package recovery
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"maps"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/test/kit/check"
@@ -135,4 +137,20 @@ func TestRepair_ReportsPossibleLossWithoutStateAndLog(t *testing.T) {
 	check.Equal(t, report.Loss, &Loss{First: int64(c.flushed)})
 	c.requireEntries(t, cfg.DataDir, c.flushed)
 	wantRecoveredOnce(t, cfg.DataDir)
+}
+
+func TestRepair_ReleasesStagedTexts(t *testing.T) {
+	check.E2E(t)
+
+	c := newCrashed(t)
+	cfg := c.afterPowerLoss(t)
+	c.damageCommand(t, cfg.DataDir, c.flushed)
+
+	check.Must(runRecovery(t.Context(), cfg))
+	lost := c.texts[int64(len(c.entries)-1)]
+	for _, path := range contentDigests(t, region.AttachmentDir(cfg.DataDir)) {
+		if bytes.Contains(check.Must(os.ReadFile(path)), []byte(lost)) {
+			t.Errorf("%s has the text of a lost entry", path)
+		}
+	}
 }
