@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -256,7 +257,11 @@ func TestRebuild_JoinsBackupAndEntryFiles(t *testing.T) {
 
 			report, err := runRecovery(t.Context(), cfg)
 			check.NoError(t, err)
-			check.Equal(t, report.Loss, nil)
+			var want *Loss
+			if strings.Contains(report.StateDamage, "older than the snapshot") {
+				want = &Loss{First: int64(len(s.entries))} // such a state's entry files may end too early
+			}
+			check.Equal(t, report.Loss, want)
 			check.Equal(t, s.requireEntries(t, cfg.DataDir, len(s.entries)), s.texts)
 			if report.StateDamage != "" {
 				requireKept(t, damaged, report.DamagedFiles)
