@@ -406,6 +406,9 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		describeDamage(w, report)
 		if report.First > 0 && (opts.backup != "" || report.StateDamage == "") {
 			fmt.Fprintf(w, "Keep the backup: it has the only copy of the entries before %d.\n", report.First)
+		} else if report.First > 0 {
+			fmt.Fprintf(w, "Make a backup as soon as the region is open, because another repair may need it:  %s\n",
+				format.Command("bizra ledger backup --out DIR"))
 		}
 		if report.Erased > 0 {
 			fmt.Fprintf(w, "Erased %s in the backup.\n", format.Count(report.Erased, "attachment", "attachments"))
