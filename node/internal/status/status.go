@@ -9,6 +9,7 @@ import (
 	"crypto/tls"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -337,15 +338,29 @@ type pollCache[T any] struct {
 	lock chan struct{} // held while asking; waiting for a sync.Mutex would stop synctest's virtual time
 	at   time.Time
 	last []T
+
+	epoch string // of last; see [Reporter.raftEpoch]
 }
 
-// run calls ask for all voters at the same time, unless that was done a moment ago.
-func (p *pollCache[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) T) []T {
+// raftEpoch changes with Raft's leader and configuration. A voter that was silent before a promotion or an election has
+// often taken part in it, so older results of a [pollCache] no longer count.
+func (rp *Reporter) raftEpoch() string {
+	r := rp.Roster.Raft()
+	if r == nil {
+		return ""
+	}
+
+	status := r.Status()
+	return fmt.Sprint(status.Leader, status.Servers)
+}
+
+// run calls ask for all voters at the same time, unless that was done a moment ago in the same epoch.
+func (p *pollCache[T]) run(ctx context.Context, epoch string, voters []peer.ID, ask func(peer.ID) T) []T {
 	p.init.Do(func() { p.lock = make(chan struct{}, 1) })
 	p.lock <- struct{}{}
 	defer func() { <-p.lock }()
 
-	if time.Since(p.at) < probeTTL {
+	if time.Since(p.at) < probeTTL && epoch == p.epoch {
 		return p.last
 	}
 
@@ -359,6 +374,7 @@ func (p *pollCache[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.
 	if ctx.Err() == nil {
 		p.at = time.Now()
 		p.last = results
+		p.epoch = epoch
 	}
 	return results
 }
@@ -366,7 +382,7 @@ func (p *pollCache[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.
 // Reachability tests the connections between this node and the other voters, in both directions.
 func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	names := rp.Roster.ByID()
-	voters := rp.reachability.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) wire.VoterReachability {
+	voters := rp.reachability.run(ctx, "", rp.Roster.OtherListed(), func(p peer.ID) wire.VoterReachability {
 		v := wire.VoterReachability{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
 		outbound.Go(func() { v.To = probeVoter(ctx, p, rp.PeerManager.ProbeAddresses(p)) })
@@ -512,7 +528,7 @@ func (rp *Reporter) fetchPeerStatusesIfVoter(ctx context.Context) []peerStatus {
 // fetchPeerStatuses asks the other voters to which this node is connected.
 func (rp *Reporter) fetchPeerStatuses(ctx context.Context) []peerStatus {
 	ask := func(p peer.ID) peerStatus { return rp.fetchPeerStatus(ctx, p, voters.SurveyNone) }
-	return rp.vitals.run(ctx, rp.Roster.OtherListed(), ask)
+	return rp.vitals.run(ctx, rp.raftEpoch(), rp.Roster.OtherListed(), ask)
 }
 
 // fetchPeerStatus returns at once if there is no connection to the voter. Raft connects again as soon as it can.

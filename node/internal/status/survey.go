@@ -42,7 +42,7 @@ func (rp *Reporter) fetchSurveys(ctx context.Context) []peerStatus {
 	}
 
 	ask := func(p peer.ID) peerStatus { return rp.fetchPeerStatus(ctx, p, scope) }
-	return rp.surveys.run(ctx, rp.Roster.OtherListed(), ask)
+	return rp.surveys.run(ctx, rp.raftEpoch(), rp.Roster.OtherListed(), ask)
 }
 
 // findSigners returns the leader's report on the other regions: this node's own, one in the surveys, or nil.

@@ -2,6 +2,7 @@ package status
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -45,4 +46,15 @@ func TestAddSigners_CountsOnlyWithLeadersReport(t *testing.T) {
 		check.Equal(t, count, c.count)
 		check.Equal(t, exact, c.exact)
 	}
+}
+
+func TestPollCache_AsksAgainInNewEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var cache pollCache[int]
+		requests := 0
+		poll := func(epoch string) int {
+			return cache.run(t.Context(), epoch, []peer.ID{"1"}, func(peer.ID) int { requests++; return requests })[0]
+		}
+		check.Equal(t, []int{poll("nonvoter"), poll("nonvoter"), poll("voter")}, []int{1, 1, 2})
+	})
 }
