@@ -320,7 +320,7 @@ func (u *usedRegion) checkRepair(t *testing.T, n *node.Node, dir string, damage 
 	report, err := backup.Run(t.Context(), cfg)
 
 	// The checkpoint says which ledger the backup belongs to, so only the operator may give it up.
-	if damage.name == "checkpoint" && err != nil && strings.Contains(err.Error(), "delete") {
+	if damage.name == "checkpoint" && err != nil && strings.Contains(err.Error(), "out of the backup") {
 		check.NoError(t, os.Remove(filepath.Join(dir, damage.name)))
 		report, err = backup.Run(t.Context(), cfg)
 	}
