@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/url"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -279,9 +280,14 @@ func (s *Store) connectToRead(failure error) (err error) {
 	return failure
 }
 
-// create creates the file, and connects to it. The file gets its name only when it is complete, so that readers need
-// no lock. The caller must hold [FileLock].
+// create creates the file, or finishes an interrupted [Repair]. The file gets its name only when it is complete, so
+// that readers need no lock. The caller must hold [FileLock].
 func (s *Store) create() error {
+	recovered := filepath.Join(s.dir, fileRecovered)
+	if _, err := os.Lstat(recovered); err == nil {
+		return s.install(recovered)
+	}
+
 	file, err := os.CreateTemp(s.dir, durable.TemporaryPrefix)
 	if err != nil {
 		return err
@@ -293,7 +299,11 @@ func (s *Store) create() error {
 	if err := writeSchema(temporary, isShared(s.dir)); err != nil {
 		return err
 	}
+	return s.install(temporary)
+}
 
+// install makes a complete file the store, which must not exist.
+func (s *Store) install(complete string) error {
 	// SQLite would apply the journals of a deleted store to the new one.
 	for _, suffix := range []string{suffixWAL, suffixShared, suffixJournal} {
 		if err := durable.RemoveIfExists(s.path() + suffix); err != nil {
@@ -301,13 +311,10 @@ func (s *Store) create() error {
 		}
 	}
 
-	if err := os.Rename(temporary, s.path()); err != nil {
+	if err := os.Rename(complete, s.path()); err != nil {
 		return err
 	}
-	if err := durable.SyncDirs(s.dir); err != nil {
-		return err
-	}
-	return s.connect()
+	return durable.SyncDirs(s.dir)
 }
 
 func writeSchema(path string, isSharedDir bool) error {

@@ -18,10 +18,17 @@ import (
 // damagedPrefix begins the names of the files that [Repair] has set aside.
 const damagedPrefix = File + ".damaged-"
 
+// fileRecovered is the complete new store during a [Repair]. If a crash leaves no [File], it takes that name.
+const fileRecovered = damagedPrefix + "recovered"
+
 // Repair replaces the store of a home if it is damaged. The new store has all rows that can still be read, and the old
 // one is kept under another name. It returns a sentence about the damage, or "".
 func Repair(dir string) (loss string, err error) {
 	s := New(dir)
+	if _, err := os.Lstat(filepath.Join(dir, fileRecovered)); err == nil {
+		_ = s.Update(context.Background(), func(*Tx) error { return nil }) // the check below reports any error
+	}
+
 	var verdict string
 	err = s.View(func(tx *Tx) {
 		verdict = tx.queryRow("PRAGMA integrity_check(1)").text(0)
@@ -72,16 +79,22 @@ func (s *Store) replaceFile(kept string) (items int, err error) {
 		return 0, err
 	}
 
-	_ = os.Rename(s.path()+suffixWAL, kept+suffixWAL) // there may be none
-	_ = os.Remove(s.path() + suffixShared)
-	_ = os.Remove(s.path() + suffixJournal)
+	recovered := filepath.Join(s.dir, fileRecovered)
+	if err := os.Rename(fresh.path(), recovered); err != nil {
+		return 0, err
+	}
+	if err := durable.SyncDirs(s.dir); err != nil {
+		return 0, err
+	}
+	s.Reached("recovered")
+
 	if err := os.Rename(s.path(), kept); err != nil {
 		return 0, err
 	}
-	if err := os.Rename(fresh.path(), s.path()); err != nil {
-		return 0, err
-	}
-	return items, durable.SyncDirs(s.dir)
+	s.Reached("set-aside")
+
+	_ = os.Rename(s.path()+suffixWAL, kept+suffixWAL) // there may be none
+	return items, s.install(recovered)
 }
 
 // copyReadableRows fills a new store from a damaged file. SQLite reads nothing of a file whose tables were
@@ -94,7 +107,7 @@ func (tx *Tx) copyReadableRows(path string) error {
 	defer source.close()
 
 	// The items come first, so that the copy of sqlite_sequence covers their numbers.
-	if err := (sqlitefile.File{Path: path, PageBytes: pageBytes}).VisitRows(tx.copyIfItem); err != nil {
+	if err := tx.copyOutboxByPages(path); err != nil {
 		return err
 	}
 
@@ -110,24 +123,74 @@ func (tx *Tx) copyReadableRows(path string) error {
 
 	for _, table := range tables {
 		for _, r := range readRows(source, table) {
-			tx.copyRow(table, r)
+			if isWorthCopying(table, r) {
+				tx.copyRow(table, r)
+			}
 		}
 	}
 	return nil
 }
 
-// copyIfItem copies a row of any table if it is an intact item, which SQLite may be unable to reach.
-func (tx *Tx) copyIfItem(stored sqlitefile.Row) error {
-	const columns, itemColumn, stepColumn = 5, 3, 4
-	if len(stored.Columns) != columns {
-		return nil
+// isWorthCopying reports whether the new store needs a row that SQLite has read from the damaged file.
+func isWorthCopying(table string, r row) bool {
+	switch table {
+	case "turns":
+		return r.decode(1, &Turn{})
+	case "outbox":
+		// A damaged item gets a stand-in. An intact one is copied already, or is an old copy that a damaged page lists.
+		_, isIntact := decodeItemRow(r)
+		return !isIntact
 	}
+	return true
+}
 
-	texts := row{string(stored.Columns[itemColumn]), string(stored.Columns[stepColumn])}
-	if item := (Item{}); texts.decode(0, &item) && item.Version == ItemVersion {
-		tx.copyRow("outbox", row{stored.ID, item.Agent, item.Session, texts[0], texts[1]})
+// copyOutboxByPages copies the intact items and chains, which SQLite may be unable to reach. Without its chain, an item
+// whose receipt was lost would be signed again, and be recorded twice.
+func (tx *Tx) copyOutboxByPages(path string) error {
+	const itemColumns, chainColumns = 5, 2
+
+	// Damage to a row's number can give two items the same one.
+	copied := map[[3]string]bool{}
+	var displaced []row
+
+	err := sqlitefile.File{Path: path, PageBytes: pageBytes}.VisitRows(func(stored sqlitefile.Row) error {
+		var r row
+		for _, column := range stored.Columns {
+			r = append(r, string(column))
+		}
+
+		if len(r) == chainColumns && strings.HasPrefix(string(r.intactJSON(1)), `{"tip":`) {
+			tx.copyRow("chains", r)
+		}
+		if len(r) != itemColumns {
+			return nil
+		}
+
+		item, isIntact := decodeItemRow(r)
+		key := [3]string{fmt.Sprint(stored.ID), r.text(3), r.text(4)}
+		if !isIntact || copied[key] {
+			return nil
+		}
+		copied[key] = true
+
+		if tx.queryRow("SELECT 1 FROM outbox WHERE seq = ?", stored.ID) != nil || stored.ID < 1 {
+			displaced = append(displaced, row{nil, item.Agent, item.Session, r[3], r[4]})
+		} else {
+			tx.copyRow("outbox", row{stored.ID, item.Agent, item.Session, r[3], r[4]})
+		}
+		return nil
+	})
+
+	for _, r := range displaced {
+		tx.copyRow("outbox", r)
 	}
-	return nil
+	return err
+}
+
+// decodeItemRow returns the item in a row of the outbox, without its step.
+func decodeItemRow(r row) (item Item, isIntact bool) {
+	isIntact = r.decode(3, &item) && item.Version == ItemVersion
+	return item, isIntact
 }
 
 // readRows returns the rows of a table in order. A scan ends at a damaged page, so it then reads from the other end.
@@ -151,12 +214,7 @@ func readRows(source *conn, table string) []row {
 }
 
 func (tx *Tx) copyRow(table string, r row) {
-	switch table {
-	case "turns":
-		if !r.decode(1, &Turn{}) {
-			return
-		}
-	case "sqlite_sequence": // it has no key, and the copied items have added a row
+	if table == "sqlite_sequence" { // it has no key, and the copied items have added a row
 		tx.exec("DELETE FROM sqlite_sequence")
 	}
 

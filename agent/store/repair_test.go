@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -167,6 +168,132 @@ func TestRepair_KeepsItemsThatSQLiteCannotReach(t *testing.T) {
 				}
 			})
 			check.Equal(t, readable, items)
+		})
+	}
+}
+
+// writeBusyOutbox returns a closed store whose pages have old copies of deleted items, and the items that remain.
+func writeBusyOutbox(t *testing.T) (s *Store, unsent []string) {
+	s = openStore(t, t.TempDir())
+	mustUpdate(t, s, func(tx *Tx) {
+		for seq := 1; seq <= 60; seq++ {
+			step := Step{To: "computing", Data: []byte(`"` + strings.Repeat("x", seq*7%90) + `"`)}
+			check.NoError(t, tx.AddItem(&Item{Version: ItemVersion, Agent: "ada", Record: fmt.Sprint(seq), Step: step}))
+		}
+		for _, item := range slices.Collect(tx.Items()) {
+			item.Problem = strings.Repeat("y", int(item.Seq)*13%200) // a longer row moves to another page
+			tx.ReplaceItem(item)
+		}
+		for seq := uint64(1); seq <= 60; seq++ {
+			if seq%3 == 0 {
+				unsent = append(unsent, fmt.Sprint(seq))
+			} else {
+				tx.DeleteItem(seq)
+			}
+		}
+		tx.PutChain("s", []byte(`{"tip":"abc"}`))
+	})
+	s.Close()
+	return s, slices.Sorted(slices.Values(unsent))
+}
+
+func listRecords(t *testing.T, s *Store) (records []string) {
+	t.Helper()
+	check.NoError(t, s.View(func(tx *Tx) {
+		for item := range tx.Items() {
+			if item.Record != "" {
+				records = append(records, item.Record)
+			}
+		}
+	}))
+	return slices.Sorted(slices.Values(records))
+}
+
+func TestRepair_KeepsEachUnsentItemOnceAfterDamageToAPageHeader(t *testing.T) {
+	const tableLeaf, headerAndPointerBytes = 13, 12
+	source, unsent := writeBusyOutbox(t)
+	intact := check.Must(os.ReadFile(source.path()))
+
+	var offsets []int
+	for start := pageBytes; start < len(intact); start += pageBytes {
+		page := intact[start:][:pageBytes]
+		if page[0] == tableLeaf && bytes.Contains(page, []byte(`"agent":"ada"`)) {
+			for i := range headerAndPointerBytes {
+				offsets = append(offsets, start+i)
+			}
+		}
+	}
+	if len(offsets) < 3*headerAndPointerBytes {
+		t.Fatalf("the outbox has %d header bytes, want at least three pages", len(offsets))
+	}
+
+	for _, offset := range offsets[:check.ByTier(1, 3)*headerAndPointerBytes] {
+		for bit := range check.ByTier(2, 8) {
+			s := openStore(t, t.TempDir())
+			data := slices.Clone(intact)
+			data[offset] ^= 1 << bit
+			check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
+			check.Must(Repair(s.dir))
+
+			if got := listRecords(t, s); !slices.Equal(got, unsent) {
+				t.Errorf("bit %d of byte %d in page %d: the outbox has %v, want %v",
+					bit, offset%pageBytes, offset/pageBytes+1, got, unsent)
+			}
+			s.Close()
+		}
+	}
+}
+
+func TestRepair_KeepsTwoItemsWithOneNumber(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	mustUpdate(t, s, func(tx *Tx) {
+		for _, record := range []string{"a", "b", "c"} {
+			check.NoError(t, tx.AddItem(&Item{Version: ItemVersion, Agent: "ada", Record: record}))
+		}
+	})
+	s.Close()
+
+	// A cell has its size in two bytes, and then its number.
+	data := check.Must(os.ReadFile(s.path()))
+	page := data[bytes.Index(data, []byte(`"record":"a"`))/pageBytes*pageBytes:]
+	number := &page[binary.BigEndian.Uint16(page[8:])+2]
+	check.Equal(t, *number, 1)
+	*number = 3
+	check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
+
+	check.Must(Repair(s.dir))
+	check.Equal(t, listRecords(t, s), []string{"a", "b", "c"})
+}
+
+func TestRepair_KeepsChainThatSQLiteCannotReach(t *testing.T) {
+	s, _ := writeBusyOutbox(t)
+	data := check.Must(os.ReadFile(s.path()))
+	data[bytes.Index(data, []byte("CREATE TABLE pauses"))] ^= 1
+	check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
+
+	check.Must(Repair(s.dir))
+	mustUpdate(t, s, func(tx *Tx) { check.Equal(t, string(tx.Chain("s")), `{"tip":"abc"}`) })
+}
+
+func TestRepair_SurvivesCrash(t *testing.T) {
+	for _, point := range []string{"recovered", "set-aside"} {
+		t.Run(point, func(t *testing.T) {
+			s, unsent := writeBusyOutbox(t)
+			data := check.Must(os.ReadFile(s.path()))
+			data[3] ^= 1
+			check.NoError(t, os.WriteFile(s.path(), data, homefile.FileMode))
+
+			crashed := openStore(t, t.TempDir())
+			s.Reached = func(reached string) {
+				if reached == point {
+					check.NoError(t, os.CopyFS(crashed.dir, os.DirFS(s.dir)))
+				}
+			}
+			check.Must(s.replaceFile(filepath.Join(s.dir, damagedPrefix+"1")))
+
+			check.Must(Repair(crashed.dir))
+			check.Equal(t, listRecords(t, crashed), unsent)
+			check.Equal(t, len(check.Must(DamagedFiles(crashed.dir))), 1)
 		})
 	}
 }

@@ -162,7 +162,9 @@ func (s *Store) lock(ctx context.Context) (unlock func(), err error) {
 
 	err = s.connect()
 	if errors.Is(err, fs.ErrNotExist) {
-		err = s.create()
+		if err = s.create(); err == nil {
+			err = s.connect()
+		}
 	}
 	if err != nil {
 		unlock()

@@ -22,14 +22,14 @@ const (
 type File struct {
 	Path      string
 	PageBytes int64
-	// IsDamaged reports whether the page at an offset is damaged. If it is nil, the header of every page is trusted.
+	// IsDamaged reports whether the page at an offset is damaged. If it is nil, any page may be.
 	IsDamaged func(offset int64, page []byte) bool
 }
 
 // Row is a row of any table.
 type Row struct {
 	ID      int64
-	Columns [][]byte // nil if the record is malformed
+	Columns [][]byte
 }
 
 // reader has the open files of a [File].
@@ -41,7 +41,7 @@ type reader struct {
 }
 
 // VisitRows calls visit with the rows of all tables. A row may be damaged or no row at all, so visit must verify it.
-// With [File.IsDamaged], an outdated copy of a row may follow the current one.
+// A row may be visited twice. A deleted row is visited only if SQLite has freed its page without overwriting it.
 func (f File) VisitRows(visit func(Row) error) error {
 	database, err := os.Open(f.Path)
 	if err != nil {
@@ -92,154 +92,31 @@ func (f *reader) readPage(number int64) (page []byte, isSuspect bool) {
 	page = make([]byte, f.PageBytes)
 	if offset, isInLog := f.inLog[number]; isInLog {
 		_, _ = f.log.ReadAt(page, offset)
-		return page, f.IsDamaged != nil
+		return page, true
 	}
 
 	offset := (number - 1) * f.PageBytes
 	_, _ = f.database.ReadAt(page, offset)
-	return page, f.IsDamaged != nil && f.IsDamaged(offset, page)
+	return page, f.IsDamaged == nil || f.IsDamaged(offset, page)
 }
 
-// The header of a table's leaf page has its type, and the number of its cells at cellCountOffset.
-const (
-	typeTableLeaf   = 13
-	cellCountOffset = 3
-	leafHeaderBytes = 8
-)
-
 func (f *reader) visitPages(visit func(Row) error) error {
-	var damaged []int64
+	var suspects []int64
 	for number := int64(2); number <= f.pages; number++ { // the first page has only the schema
 		page, isSuspect := f.readPage(number)
 		if isSuspect {
-			damaged = append(damaged, number)
-		}
-		if page[0] != typeTableLeaf {
-			continue
-		}
-		if err := f.visitCells(page, int(binary.BigEndian.Uint16(page[cellCountOffset:])), visit); err != nil {
+			suspects = append(suspects, number)
+		} else if err := f.visitListedCells(page, 0, visit); err != nil {
 			return err
 		}
 	}
 
-	// The damage may be in a page's header. Without that, leftovers look like cells, so these come last.
-	for _, number := range damaged {
+	// These come last, because a lost write leaves an old page.
+	for _, number := range suspects {
 		page, _ := f.readPage(number)
-		if err := f.visitCells(page, countCellPointers(page), visit); err != nil {
+		if err := f.visitSuspectPage(page, visit); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// cellAt returns the offset of a page's cell, or 0 if its pointer cannot be one.
-func cellAt(page []byte, index int) int {
-	pointer := leafHeaderBytes + 2*index
-	if pointer >= len(page) {
-		return 0
-	}
-
-	offset := int(binary.BigEndian.Uint16(page[pointer:]))
-	if offset <= pointer || offset >= len(page) {
-		return 0
-	}
-	return offset
-}
-
-func countCellPointers(page []byte) (count int) {
-	for cellAt(page, count) != 0 {
-		count++
-	}
-	return count
-}
-
-func (f *reader) visitCells(page []byte, count int, visit func(Row) error) error {
-	for i := range count {
-		offset := cellAt(page, i)
-		if offset == 0 {
-			continue
-		}
-
-		size, cell := cutVarint(page[offset:])
-		id, cell := cutVarint(cell)
-		if err := visit(Row{ID: id, Columns: splitRecord(f.readPayload(size, cell))}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// readPayload returns the record of a cell, with the part in its overflow pages. It returns nil if that is impossible.
-func (f *reader) readPayload(size int64, cell []byte) []byte {
-	localMax := f.PageBytes - 35
-	localMin := (f.PageBytes-12)*32/255 - 23
-	overflowBytes := f.PageBytes - 4 // after the number of the next page
-
-	if size < 0 || size > f.pages*f.PageBytes {
-		return nil
-	}
-	if size <= localMax {
-		return cell[:min(size, int64(len(cell)))]
-	}
-
-	local := localMin + (size-localMin)%overflowBytes
-	if local > localMax {
-		local = localMin
-	}
-	if local+4 > int64(len(cell)) {
-		return nil
-	}
-
-	payload := bytes.Clone(cell[:local])
-	for next := cell[local:]; int64(len(payload)) < size; payload = append(payload, next[4:]...) {
-		number := int64(binary.BigEndian.Uint32(next))
-		if number < 2 || number > f.pages {
-			return nil
-		}
-		next, _ = f.readPage(number)
-	}
-	return payload[:size]
-}
-
-// splitRecord returns the columns of a record, or nil if it is malformed.
-func splitRecord(record []byte) (columns [][]byte) {
-	headerSize, rest := cutVarint(record)
-	typesStart := int64(len(record) - len(rest))
-	if headerSize < typesStart || headerSize > int64(len(record)) {
-		return nil
-	}
-
-	types, body := record[typesStart:headerSize], record[headerSize:]
-	for len(types) > 0 {
-		var serialType int64
-		serialType, types = cutVarint(types)
-
-		// The types below 12 are NULL and numbers. The others are blobs and texts.
-		size := (serialType - 12) / 2
-		if serialType >= 0 && serialType < 12 {
-			size = [12]int64{0, 1, 2, 3, 4, 6, 8, 8}[serialType]
-		}
-		if size < 0 || size > int64(len(body)) {
-			return nil
-		}
-
-		columns = append(columns, body[:size])
-		body = body[size:]
-	}
-	return columns
-}
-
-// cutVarint reads one of SQLite's big-endian variable-length integers.
-func cutVarint(data []byte) (value int64, rest []byte) {
-	for i, next := range data {
-		if i == 8 {
-			return value<<8 | int64(next), data[i+1:]
-		}
-
-		value = value<<7 | int64(next&0x7f)
-		if next < 0x80 {
-			return value, data[i+1:]
-		}
-	}
-	return -1, nil
 }
