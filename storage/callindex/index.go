@@ -14,6 +14,7 @@
 package callindex
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -35,7 +36,7 @@ import (
 )
 
 const (
-	formVersion   = 33                    // version of the tables; see [Index.migrate]
+	formVersion   = 33                    // version of the tables; see migrate.go
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -65,8 +66,7 @@ CREATE TABLE calls (
 	awaits   INTEGER,             -- key of its followup
 	record   TEXT,                -- id in the log of the machine
 	replicas TEXT,                -- who may repeat it; null unless it names a request, as below
-	request  TEXT,                -- short id of a call that has asked, or has used its approval
-	sum      BLOB                 -- see rowSum; null unless record is set
+	request  TEXT                 -- short id of a call that has asked, or has used its approval
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
@@ -227,8 +227,14 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	return x.transact(ctx, func() error {
-		const tables = entrySchema + traceSchema + modelSchema + erasureSchema + schema
-		if err := sqlindex.EnsureSchema(ctx, x.write, tables, formVersion); err != nil {
+		tables := entrySchema + traceSchema + modelSchema + erasureSchema + schema + versionStatements()
+		if err := sqlindex.EnsureSchema(ctx, x.write, tables, firstVersion); err != nil {
+			return err
+		}
+		if version, err := readVersion(ctx, x.write); err != nil || version != formVersion {
+			return cmp.Or(err, sqlindex.ErrOtherVersion)
+		}
+		if _, err := x.write.ExecContext(ctx, ignoreOwnMarks); err != nil {
 			return err
 		}
 		return x.createUnsent(ctx)

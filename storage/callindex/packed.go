@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/klauspost/compress/s2"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
 
 // dictionary has what the JSON of many calls has in common, because one call is too short to compress by itself. It
@@ -222,16 +224,49 @@ func (u unpacker) Scan(stored any) error {
 
 // unpackRest reads the result of [packer.packRest].
 func (u unpacker) unpackRest(packed []byte) error {
-	if len(packed) == 0 {
-		return nil
-	}
-	if size, err := s2.DecodedLen(packed); err != nil || size > rowBytesMax {
-		return s2.ErrCorrupt
-	}
-
-	text, err := u.dict.Decode(nil, packed)
-	if err != nil {
+	text, err := decompress(u.dict, packed)
+	if err != nil || len(text) == 0 {
 		return err
 	}
 	return json.Unmarshal(text, u.row)
+}
+
+func decompress(dict *s2.Dict, packed []byte) ([]byte, error) {
+	if len(packed) == 0 {
+		return nil, nil
+	}
+	if size, err := s2.DecodedLen(packed); err != nil || size > rowBytesMax {
+		return nil, s2.ErrCorrupt
+	}
+	return dict.Decode(nil, packed)
+}
+
+// addSum returns a column with a checksum, which shows whether a row in a damaged page is intact. If the column has a
+// wrong one already, it returns [errUnreadableRow].
+//
+// The checksum is the first member of the JSON, which bizra 0.1.0 ignores, and drops when it changes the row.
+func (p packer) addSum(stored []byte) ([]byte, error) {
+	column := newRunReader(stored)
+	text, err := decompress(p.dict, column.readBytes())
+	if err != nil || column.err != nil {
+		return nil, errUnreadableRow
+	}
+
+	const key, digits = `{"sum":"`, 8
+	hasSum := bytes.HasPrefix(text, []byte(key))
+	members := []byte("}")
+	if hasSum {
+		members = text[min(len(key)+digits+1, len(text)):]
+	} else if len(text) > 0 {
+		members = append([]byte(","), text[1:]...)
+	}
+
+	sum := sqlindex.Checksum(slices.Concat(members, column.unread))
+	summed := fmt.Appendf(nil, `%s%0*x"%s`, key, digits, sum, members)
+	if hasSum && !bytes.Equal(summed, text) {
+		return nil, errUnreadableRow
+	}
+
+	rest := p.dict.Encode(nil, summed) //nolint:staticcheck // the stored format is S2
+	return append(appendBytes(nil, rest), column.unread...), nil
 }

@@ -70,7 +70,7 @@ func TestPruneBefore_MatchesRebuiltIndex(t *testing.T) {
 
 	queryResults := func(x *Index) []any {
 		indexLedger(t, x, l)
-		check.NoError(t, x.PruneBefore(t.Context(), pruneIndex))
+		check.NoError(t, x.Check(t.Context(), l), x.PruneBefore(t.Context(), pruneIndex), x.Check(t.Context(), l))
 
 		trace := check.Must(x.Trace(t.Context(), "long", check.Must(l.region.View().Entry(pruneIndex+1))))
 		if trace.Before.Entries != 1 || trace.Total.Entries != l.Size()-pruneIndex {

@@ -1,9 +1,7 @@
 package callindex
 
 import (
-	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -103,11 +101,6 @@ func (x *Index) RetryRebuilt(search func() error) error {
 	return ErrDamaged
 }
 
-// rowSum returns the checksum of the column call. It shows which rows of a damaged page are intact.
-func rowSum(packed []byte) []byte {
-	return binary.BigEndian.AppendUint32(nil, sqlindex.Checksum(packed))
-}
-
 // salvage copies the intact calls of the machine's log from a file that was set aside, and deletes that.
 func (x *Index) salvage(ctx context.Context) error {
 	var batch []*Row
@@ -142,11 +135,11 @@ func (x *Index) salvage(ctx context.Context) error {
 
 // decodeLogged returns the call of the machine's log in the columns of any table, or nil if they have no intact one.
 func (x *Index) decodeLogged(columns [][]byte) *Row {
-	const callColumn, recordColumn, sumColumn = 4, 7, 10
-
-	hasSum := len(columns) == sumColumn+1 && bytes.Equal(columns[sumColumn], rowSum(columns[callColumn]))
-	isUnmigrated := len(columns) == sumColumn && len(columns[recordColumn]) > 0
-	if !hasSum && !isUnmigrated {
+	const callColumn, columnsMin = 4, 10
+	if len(columns) < columnsMin {
+		return nil
+	}
+	if _, err := x.packer.addSum(columns[callColumn]); err != nil {
 		return nil
 	}
 

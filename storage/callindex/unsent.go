@@ -58,7 +58,7 @@ func (x *Index) createUnsent(ctx context.Context) error {
 	var listed bool
 	err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema WHERE name = 'unsent'`).Scan(&listed)
 	if err == nil && x.unsent.Load() && !listed {
-		_, err = x.write.ExecContext(ctx, unsentSchema)
+		_, err = x.write.ExecContext(ctx, unsentSchema+markTrigger("DELETE", "unsent"))
 	}
 	return err
 }

@@ -208,7 +208,7 @@ func (w *Writer) freeKey(at time.Time) int64 {
 }
 
 // callColumns has the placeholders of a row of the table calls.
-const callColumns = `(?, ?, ?, ?, ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, ''), ?)`
+const callColumns = `(?, ?, ?, ?, ?, ?, nullif(?, 0), nullif(?, ''), nullif(?, ''), nullif(?, ''))`
 
 // appendColumns appends the arguments for [callColumns].
 func (w *Writer) appendColumns(args []any, row *Row) []any {
@@ -226,18 +226,18 @@ func (w *Writer) appendColumns(args []any, row *Row) []any {
 	}
 
 	packed, err := w.index.packer.pack(row, &w.buffers)
+	if err == nil && row.Record != "" {
+		packed, err = w.index.packer.addSum(packed)
+	}
 	w.err = cmp.Or(w.err, err)
 
 	// The caller may change the row before it is written, so the arguments must not point into it.
-	var entry, sum any
+	var entry any
 	if row.Entry != nil {
 		entry = *row.Entry
 	}
-	if row.Record != "" {
-		sum = rowSum(packed)
-	}
 	return append(args, row.Ran, row.Number, row.AgentID, string(row.Verdict), packed, entry, row.Awaits, row.Record,
-		instances, wire.ShortID(row.Request), sum)
+		instances, wire.ShortID(row.Request))
 }
 
 // StepMin is the shortest time step for counts.

@@ -20,10 +20,10 @@ import (
 	sqlite3 "modernc.org/sqlite/lib"
 )
 
-var (
-	errOtherVersion = errors.New("schema version mismatch")
-	errInconsistent = errors.New("the integrity check failed")
-)
+// ErrOtherVersion indicates a file whose version is unknown or unreadable.
+var ErrOtherVersion = errors.New("the file is damaged, or from another release")
+
+var errInconsistent = errors.New("the integrity check failed")
 
 // Create creates the file of an index if it is missing, and returns its identity. Connections never do, because
 // SQLite would give it a wider mode. SQLite's other files get the mode of this one.
@@ -36,6 +36,8 @@ func Create(path string) (fs.FileInfo, error) {
 	info, err := file.Stat()
 	if err == nil && info.Size() == 0 {
 		_ = os.Remove(path + suffixSums) // of a file that somebody has deleted
+	} else if err == nil {
+		err = adoptCheckpoint(path)
 	}
 	return info, errors.Join(err, file.Close())
 }
@@ -50,6 +52,18 @@ func IsMissing(path string) bool {
 // Open returns the database in a file, without connecting to it. Each connection uses a write-ahead log, does not sync
 // every commit, and applies the pragmas, such as "secure_delete(1)".
 func Open(path string, pragmas ...string) (*sql.DB, error) {
+	if err := registerVFS(); err != nil {
+		return nil, err
+	}
+	return open(path, append([]string{"mode=rw&vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...))
+}
+
+// OpenUnchecked is [Open] for reading a file without its checksums, to find out whether an earlier release wrote it.
+func OpenUnchecked(path string, pragmas ...string) (*sql.DB, error) {
+	return open(path, append([]string{"mode=ro"}, pragmas...))
+}
+
+func open(path string, settings []string) (*sql.DB, error) {
 	// SQLite cannot resolve a working directory from another mount namespace, as after `nsenter --wd`. Go uses $PWD.
 	// filepath.Abs would remove "..", which is wrong after a symbolic link.
 	if !filepath.IsAbs(path) {
@@ -59,12 +73,6 @@ func Open(path string, pragmas ...string) (*sql.DB, error) {
 		}
 		path = dir + string(filepath.Separator) + path
 	}
-
-	if err := registerVFS(); err != nil {
-		return nil, err
-	}
-
-	settings := append([]string{"mode=rw&vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...)
 	return sql.Open("sqlite", "file:"+url.PathEscape(path)+"?"+strings.Join(settings, "&_pragma="))
 }
 
@@ -85,7 +93,7 @@ func EnsureSchema(ctx context.Context, conn Conn, schema string, version int) er
 
 	if tables > 0 {
 		if found != version {
-			return errOtherVersion
+			return ErrOtherVersion
 		}
 		return nil
 	}
@@ -120,7 +128,7 @@ func Unusable(err error) bool {
 			return true
 		}
 	}
-	return errors.Is(err, errOtherVersion) || errors.Is(err, errInconsistent) || errors.Is(err, errNoOldFile)
+	return errors.Is(err, ErrOtherVersion) || errors.Is(err, errInconsistent)
 }
 
 // Remove deletes the files of an index. It ignores errors, because opening the index shows what is left.

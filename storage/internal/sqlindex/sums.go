@@ -6,6 +6,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"io/fs"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -27,10 +28,7 @@ const (
 	suffixSums   = "-sums"
 )
 
-var (
-	errChecksum  = errors.New("a page does not match its checksum")
-	errNoOldFile = errors.New("the file is damaged, or from a later release")
-)
+var errChecksum = errors.New("a page does not match its checksum")
 
 // Checksum returns the CRC-32C of some bytes.
 func Checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
@@ -86,21 +84,29 @@ func (f sumsFile) sync() error { return unix.Fsync(f.descriptor) }
 
 func (f sumsFile) close() { _ = unix.Close(f.descriptor) } // what must last is synced before
 
-// AddChecksums computes the checksums of a database that was written without them, which is one of at most the given
-// version. For any other file, [Unusable] is true for the error. The process must have no connection to the file.
-func AddChecksums(path string, version uint32) error {
+// adoptCheckpoint renews the checksums if another program has moved the write-ahead log into the database, as bizra
+// 0.1.0 does when it reads the file after a crash. Only such a program deletes the log and leaves its checksums.
+func adoptCheckpoint(path string) error {
+	_, logErr := os.Stat(path + suffixLog)
+	sums, err := os.Stat(path + suffixLog + suffixSums)
+	if isOrphan := err == nil && sums.Size() > 0 && errors.Is(logErr, fs.ErrNotExist); !isOrphan {
+		return nil
+	}
+
+	if err := AddChecksums(path); err != nil {
+		return err
+	}
+	return os.Remove(path + suffixLog + suffixSums)
+}
+
+// AddChecksums computes the checksums of a database that was written without them, so it hides any damage. The process
+// must have no connection to the file.
+func AddChecksums(path string) error {
 	file, err := os.Open(path) //nolint:gosec // the caller names the file
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-
-	const versionOffset = 60 // 0 while the tables are only in the write-ahead log
-	pages := bufio.NewReaderSize(file, 256*pageBytes)
-	header, err := pages.Peek(headerBytes)
-	if err != nil || binary.BigEndian.Uint32(header[versionOffset:]) > version {
-		return errNoOldFile
-	}
 
 	sums, err := openSums(path, false)
 	if err != nil {
@@ -108,6 +114,7 @@ func AddChecksums(path string, version uint32) error {
 	}
 	defer sums.close()
 
+	pages := bufio.NewReaderSize(file, 256*pageBytes)
 	page := make([]byte, pageBytes)
 	for offset := int64(0); ; offset += pageBytes {
 		// A page that cannot be read gets no checksum, and then counts as damaged like all after it.

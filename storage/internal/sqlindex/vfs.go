@@ -32,6 +32,7 @@ var registerVFS = sync.OnceValue(func() error { //nolint:gochecknoglobals // SQL
 	vfs.FzName = name
 	vfs.FszOsFile += int32(unsafe.Sizeof(checkedFile{}))
 	vfs.FxOpen = cFunction(openFile)
+	vfs.FxDelete = cFunction(deleteFile)
 	if sqlite3.Xsqlite3_vfs_register(tls, address, 0) != sqlite3.SQLITE_OK {
 		return errors.New("register the VFS: SQLite failed to start")
 	}
@@ -79,6 +80,12 @@ func openFile(tls *libc.TLS, vfs, name, file uintptr, flags int32, outFlags uint
 	checked.methods.FxClose = cFunction(closeFile)
 	checked.methods.FxDeviceCharacteristics = cFunction(describeDevice)
 	return sqlite3.SQLITE_OK
+}
+
+// deleteFile deletes the checksums of a write-ahead log before the log; see [adoptCheckpoint].
+func deleteFile(tls *libc.TLS, vfs, name uintptr, syncDir int32) int32 {
+	_ = unix.Unlink(libc.GoString(name) + suffixSums) // there may be none
+	return goFunction(defaultVFS(tls).FxDelete, deleteFile)(tls, vfs, name, syncDir)
 }
 
 func readFile(tls *libc.TLS, file, buffer uintptr, size int32, offset int64) int32 {
