@@ -55,7 +55,9 @@ func Open(path string, pragmas ...string) (*sql.DB, error) {
 	if err := registerVFS(); err != nil {
 		return nil, err
 	}
-	return open(path, append([]string{"mode=rw&vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...))
+
+	settings := []string{"mode=rw&vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}
+	return open(path, append(settings, pragmas...))
 }
 
 // OpenUnchecked is [Open] for reading a file without its checksums, to find out whether an earlier release wrote it.
