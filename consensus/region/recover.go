@@ -199,8 +199,9 @@ func (r *Recovery) isOnlyVoter() (bool, error) {
 		}
 	}
 
+	// A single server has committed the whole log, even under another ID, as when this node has lost its key.
 	isOther := func(s raft.Server) bool { return s.Suffrage == raft.Voter && s.ID != r.id }
-	return !slices.ContainsFunc(c.Servers, isOther), nil
+	return len(c.Servers) == 1 || !slices.ContainsFunc(c.Servers, isOther), nil
 }
 
 // Replay applies the Raft entries that the recovered state lacks, and restores their attachments. The entries include

@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"encoding/json"
 	"os"
 
 	"github.com/bizra/bizra/internal/durable"
@@ -58,11 +57,6 @@ func (d *DataDir) SaveInitialVoter(doc *federation.Document, region string, log,
 	}
 	d.Identity.Name = listed.Voters[0].Name
 
-	identity, err := json.Marshal(d.Identity)
-	if err != nil {
-		return err
-	}
-
 	if err := d.replaceKey(KeyFile(FileLogKey, listed.KeysSince()), log); err != nil {
 		return err
 	}
@@ -77,5 +71,5 @@ func (d *DataDir) SaveInitialVoter(doc *federation.Document, region string, log,
 	}
 
 	// This file comes last, because it makes the directory a data directory.
-	return durable.Replace(d.Path(FileNode), append(identity, '\n'))
+	return d.saveIdentity()
 }

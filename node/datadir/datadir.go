@@ -22,6 +22,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -165,18 +166,20 @@ var ErrUnusable = errors.New("cannot use the data directory")
 // [ErrNotDataDir] and [ErrUnusable].
 func Open(dir string) (*DataDir, error) {
 	opened := &DataDir{Dir: dir}
-	identity, err := readFile(opened.Path(FileNode))
-	if errors.Is(err, fs.ErrNotExist) {
-		// With Raft's log in it, the directory is neither new nor an empty mount point.
-		if info, statErr := os.Stat(opened.Path(DirRaft)); statErr == nil && info.IsDir() {
-			return nil, fmt.Errorf("%w: %w", ErrUnusable, damagedFileError(opened.Path(FileNode), fs.ErrNotExist))
-		}
+	err := opened.loadIdentity()
+
+	// With Raft's log in it, the directory is neither new nor an empty mount point.
+	if errors.Is(err, fs.ErrNotExist) && !opened.hasRaftLog() {
 		return nil, fmt.Errorf("%w: %s has no %s; check the path and that its volume is mounted, or create a new "+
 			"node with `bizra node --init` or --join",
 			ErrNotDataDir, dir, FileNode)
 	}
-	if err == nil {
-		err = opened.load(identity)
+
+	// The identity's version comes first, because the other files of another format would look damaged.
+	for _, step := range []func() error{opened.loadNodeKey, opened.loadDocument, opened.check} {
+		if err == nil {
+			err = step()
+		}
 	}
 
 	// A failed system call says nothing about the files, and may succeed at the next start.
@@ -189,16 +192,22 @@ func Open(dir string) (*DataDir, error) {
 	return opened, nil
 }
 
-// load reads the keys and the document of the data directory whose [FileNode] has the given content.
-func (d *DataDir) load(identity []byte) (err error) {
-	// The version comes first, because the other files of another format would look damaged.
-	if d.Identity, err = parseIdentity(identity); err != nil {
-		return damagedFileError(d.Path(FileNode), err)
+func (d *DataDir) loadIdentity() error {
+	identity, err := readFile(d.Path(FileNode))
+	if errors.Is(err, fs.ErrNotExist) {
+		return damagedFileError(d.Path(FileNode), fs.ErrNotExist)
 	}
-	if err := checkFormat(d.Dir, d.Identity.Version); err != nil {
+	if err != nil {
 		return err
 	}
 
+	if d.Identity, err = parseIdentity(identity); err != nil {
+		return damagedFileError(d.Path(FileNode), err)
+	}
+	return checkFormat(d.Dir, d.Identity.Version)
+}
+
+func (d *DataDir) loadNodeKey() error {
 	nodeKey, err := openKey(d.Path(FileNodeKey))
 	if errors.Is(err, fs.ErrNotExist) {
 		return damagedFileError(d.Path(FileNodeKey), fs.ErrNotExist)
@@ -213,18 +222,25 @@ func (d *DataDir) load(identity []byte) (err error) {
 		return fmt.Errorf("%s must be a private key because the node uses it for every connection: "+
 			"only the region's keys can be held in an SSH agent", d.Path(FileNodeKey))
 	}
-
-	if err := d.loadDocument(); err != nil {
-		return err
-	}
-	return d.check()
+	return nil
 }
+
+var errDamaged = errors.New("is damaged")
 
 // damagedFileError returns the error for a file that cannot be decoded, as after a power failure during a copy.
 func damagedFileError(path string, cause error) error {
-	return fmt.Errorf("%s is damaged (%w): restore it from a copy of this file, or replace the node. "+
-		"For a voter, run `bizra invite voter --replace NAME`. For a region's only voter, keep this directory, and "+
-		"restore a backup into a new one with `bizra region recover --backup DIR`", path, cause)
+	onWorkstation := "That also repairs a workstation"
+	if strings.HasSuffix(path, ".key") {
+		onWorkstation = "On a workstation, move the directory elsewhere and keep it instead, and run `bizra up`"
+	}
+	return fmt.Errorf("%s %w (%w): restore it from a copy of this file, or replace the node. For one of several "+
+		"voters, run `bizra invite voter --replace NAME`. %s. %s",
+		path, errDamaged, cause, repairAdvice(filepath.Dir(path)), onWorkstation)
+}
+
+func repairAdvice(dir string) string {
+	return "To repair a region's only voter, run `bizra region recover --data-dir " + format.Shell(dir) +
+		"`, with `--operator-key FILE` if the server has no login"
 }
 
 // UnrelatedDocumentError returns an [ErrUnusable] for a federation document that is well-formed, but not the ledger's.
@@ -244,13 +260,14 @@ func parseIdentity(data []byte) (id Identity, err error) {
 
 // checkFormat returns an error unless version is [FormatVersion].
 func checkFormat(dir string, version int) error {
+	const orDamaged = "If no other version has used it, " + FileNode + " is damaged: rename that file, and try again"
 	switch {
 	case version > FormatVersion:
 		return fmt.Errorf("%s has format %d, but this binary supports formats up to %d. Nothing was changed: "+
-			"upgrade bizra", dir, version, FormatVersion)
+			"upgrade bizra. %s", dir, version, FormatVersion, orDamaged)
 	case version < FormatVersion:
 		return fmt.Errorf("%s has format %d, which is older than the first release. Nothing was changed: "+
-			"run the development build that wrote it", dir, version)
+			"run the development build that wrote it. %s", dir, version, orDamaged)
 	default:
 		return nil
 	}
@@ -259,6 +276,9 @@ func checkFormat(dir string, version int) error {
 // loadDocument reads the federation document, if there is one.
 func (d *DataDir) loadDocument() error {
 	text, err := readFile(d.Path(FileDocument))
+	if errors.Is(err, fs.ErrNotExist) && d.Votes() {
+		return damagedFileError(d.Path(FileDocument), fs.ErrNotExist)
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -274,10 +294,6 @@ func (d *DataDir) loadDocument() error {
 
 func (d *DataDir) check() error {
 	if d.Document == nil {
-		if d.Identity.Role == RoleVoter {
-			return fmt.Errorf("%s is missing, but a voter requires it: copy it from another node in the federation",
-				d.Path(FileDocument))
-		}
 		return nil
 	}
 
@@ -289,7 +305,7 @@ func (d *DataDir) check() error {
 
 	_, err := d.RegionKeys(d.Document)
 	needsNoKeys := d.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist)
-	if err == nil || r.KeysSince() > 0 || needsNoKeys {
+	if err == nil || r.KeysSince() > 0 || needsNoKeys || d.RequestsReadmission() {
 		return nil // such a voter does everything except sign; its status says why
 	}
 	return err
@@ -422,7 +438,7 @@ func WithAdvice(dir string, err error) error {
 		{
 			syscall.EIO,
 			"the disk is failing: check the kernel log, and replace the voter with " +
-				"`bizra invite voter --replace NAME` if files are lost",
+				"`bizra invite voter --replace NAME` if files are lost. " + repairAdvice(dir),
 		},
 		{
 			fs.ErrPermission,

@@ -50,7 +50,7 @@ func TestLock_RejectsDamagedDataDir(t *testing.T) {
 			func(dir string) error { return writeFile(dir, FileDocument, "\x00\x00\x00") }, "restore it from a copy",
 		},
 		"no document": {
-			func(dir string) error { return os.Remove(filepath.Join(dir, FileDocument)) }, "copy it from another node",
+			func(dir string) error { return os.Remove(filepath.Join(dir, FileDocument)) }, FileDocument + " is damaged",
 		},
 		"truncated identity":   {truncate(FileNode), FileNode + " is damaged"},
 		"truncated document":   {truncate(FileDocument), FileDocument + " is damaged"},

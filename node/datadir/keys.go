@@ -57,14 +57,15 @@ func (d *DataDir) RegionKeys(doc *federation.Document) (voters.RegionKeys, error
 		key, err := openKey(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return d.Keys, fmt.Errorf("a voter requires %s (%w): copy it from another voter's data directory, "+
-				"or from the directory that `bizra federation propose --new-keys` wrote it to",
-				path, fs.ErrNotExist)
+				"or from the directory that `bizra federation propose --new-keys` wrote it to. %s",
+				path, fs.ErrNotExist, repairAdvice(d.Dir))
 		}
 		if err != nil {
 			return d.Keys, err
 		}
 		if key.Public() != k.want {
-			return d.Keys, fmt.Errorf("%s is not the key of region %q in the federation document", path, region.Name)
+			return d.Keys, damagedFileError(path+" or "+FileDocument,
+				fmt.Errorf("the key in the file is not the key of region %q in the federation document", region.Name))
 		}
 		*k.key = key
 	}

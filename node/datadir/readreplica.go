@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -104,12 +103,9 @@ func checkUnused(dir string, further []string) error {
 // SaveReadReplica writes the files of an invited read replica.
 func (d *DataDir) SaveReadReplica(who Identity, doc *federation.Document) error {
 	d.Identity = who
-	identity, err := json.Marshal(who)
-	if err == nil {
-		err = d.SaveDocument(doc)
-	}
+	err := d.SaveDocument(doc)
 	if err == nil { // last, because it makes the directory a data directory
-		err = durable.Replace(d.Path(FileNode), append(identity, '\n'))
+		err = d.saveIdentity()
 	}
 	return WithAdvice(d.Dir, err)
 }

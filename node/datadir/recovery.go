@@ -80,6 +80,9 @@ func (d *DataDir) findRecoveryKey(name string, wanted federation.Key) (*pci.Priv
 
 	for _, file := range files {
 		key, err := pci.LoadKey(d.Path(file))
+		if errors.Is(err, pci.ErrKeyDamaged) {
+			continue // it may be that of an earlier recovery
+		}
 		if err != nil || key.Public() == wanted {
 			return key, err
 		}
@@ -100,6 +103,12 @@ func (d *DataDir) Readmission() (*federation.Readmission, error) {
 			d.Path(FileReadmission), format.Shell(d.Dir), err)
 	}
 	return request, nil
+}
+
+// RequestsReadmission reports whether [FileReadmission] exists. The region then has no use for its former keys.
+func (d *DataDir) RequestsReadmission() bool {
+	_, err := os.Stat(d.Path(FileReadmission))
+	return err == nil
 }
 
 // SaveReadmission replaces [FileReadmission].

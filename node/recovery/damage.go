@@ -65,6 +65,9 @@ func (r *Recovery) keepDamagedFiles() error {
 	if r.Report.LogDamage != "" {
 		paths = append(paths, region.PointerPath(r.dataDir.Dir)) // the Raft store keeps its own files
 	}
+	for _, name := range r.Report.Replaced {
+		paths = append(paths, r.dataDir.Path(name))
+	}
 	if len(paths) == 0 && r.Report.AttachmentDamage == "" {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,7 @@ func (r *Recovery) commit(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return r.finish(request)
+		return r.finish(request, nil)
 	}
 
 	// This needs the ledger as it was before the recovery entry.
@@ -81,7 +82,7 @@ func (r *Recovery) commit(ctx context.Context) error {
 	if err := r.installWorkingCopy(ctx, applied, next); err != nil {
 		return err
 	}
-	return r.finish(request)
+	return r.finish(request, next)
 }
 
 // beginGeneration appends the recovery entry. It returns the index of its command, and the document that it has
@@ -306,9 +307,19 @@ func (r *Recovery) installWorkingCopy(ctx context.Context, applied uint64, next 
 }
 
 // finish saves the readmission request, if there is one, and removes the state that the node had as a read replica.
-func (r *Recovery) finish(request *federation.Readmission) error {
+// next is the document that the recovery has adopted, or nil.
+func (r *Recovery) finish(request *federation.Readmission, next *federation.Document) error {
 	if request != nil {
 		if err := r.dataDir.SaveReadmission(request); err != nil {
+			return err
+		}
+	}
+
+	// This follows the installation, because until then the ledger has neither the new node key nor the document.
+	// After a crash in between, the files are still damaged, so the recovery can be repeated.
+	if len(r.Report.Replaced) > 0 || r.Report.LostRegionKeys {
+		r.dataDir.Identity.Name = r.Report.Survivor
+		if err := r.dataDir.SaveRepaired(r.Report.Replaced, cmp.Or(next, r.dataDir.Document)); err != nil {
 			return err
 		}
 	}

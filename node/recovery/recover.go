@@ -16,6 +16,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -142,6 +143,10 @@ type Report struct {
 	StateDamage string `json:"state_damage,omitempty"`
 	// Loss names the entries that are lost to that damage, if any are.
 	Loss *Loss `json:"loss,omitempty"`
+	// Replaced names the damaged ones among the survivor's node key, identity and federation document.
+	Replaced []string `json:"replaced,omitempty"`
+	// LostRegionKeys is true if the survivor's copy of a region key is damaged or missing.
+	LostRegionKeys bool `json:"lost_region_keys,omitempty"`
 	// DamagedFiles is the directory in which [Recovery.Commit] has kept the files that it replaced because of damage.
 	DamagedFiles string `json:"damaged_files,omitempty"`
 	// KeptTexts has the paths of the attachments that repairs could not recover. No erasure reaches them.
@@ -187,12 +192,21 @@ func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 		return nil, err
 	}
 
-	dataDir, err := datadir.Lock(cfg.DataDir)
+	// Only the ledger shows damage that has left the federation document well-formed.
+	if r, err = openSurvivor(ctx, cfg, false); errors.Is(err, documents.ErrUnrelated) {
+		return openSurvivor(ctx, cfg, true)
+	}
+	return r, err
+}
+
+func openSurvivor(ctx context.Context, cfg Config, isDocumentUnrelated bool) (*Recovery, error) {
+	dataDir, damaged, err := datadir.LockDamaged(cfg.DataDir, isDocumentUnrelated)
 	if err != nil {
 		return nil, err
 	}
 
-	r = &Recovery{cfg: cfg, dataDir: dataDir, closers: closers.List{dataDir.Unlock}}
+	r := &Recovery{cfg: cfg, dataDir: dataDir, closers: closers.List{dataDir.Unlock}}
+	r.Report.Replaced = damaged
 	if err := r.prepareWorkingCopy(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
 	}
@@ -206,11 +220,8 @@ func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 func restoreIfEmpty(ctx context.Context, cfg Config) error {
 	dataDir, err := datadir.Open(cfg.DataDir)
 	isNew := errors.Is(err, datadir.ErrNotDataDir)
-	if err != nil && !isNew {
-		return err
-	}
-	if !isNew && hasLedger(dataDir) {
-		return nil
+	if !isNew && (err != nil || hasLedger(dataDir)) {
+		return nil //nolint:nilerr // datadir.LockDamaged reports what it cannot repair
 	}
 	if cfg.Backup == "" {
 		return fmt.Errorf("%s has no ledger: specify the data directory of a surviving node, or add --backup",
@@ -278,7 +289,7 @@ func createDataDir(ctx context.Context, cfg Config) (err error) {
 
 // prepareWorkingCopy makes the working copy, and brings it to the last entry that can be found.
 func (r *Recovery) prepareWorkingCopy(ctx context.Context) error {
-	if r.dataDir.Document == nil {
+	if r.dataDir.Document == nil && !r.dataDir.Votes() {
 		return fmt.Errorf("%s has no ledger: its node never connected to the region", r.dataDir.Dir)
 	}
 	if err := r.copyState(ctx); err != nil {
@@ -314,8 +325,14 @@ func (r *Recovery) checkWorkstation(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(r.machine.ActiveDocument().Regions) > 1 || len(standing.voters) > 1 || standing.self == nil {
+	if len(r.machine.ActiveDocument().Regions) > 1 || len(standing.voters) > 1 ||
+		(standing.self == nil && !r.hasNewNodeKey()) {
 		return errors.New("this is not a workstation's own region: specify --operator-key")
+	}
+	if r.hasNewNodeKey() || r.Report.LostRegionKeys {
+		return fmt.Errorf("a key in %s is damaged, and only an operator can sign for a new one. Nothing was changed. "+
+			"Restore the file from a copy. Otherwise, move that directory elsewhere and keep it, because it has your "+
+			"records, and run `bizra up` to create a new region", r.dataDir.Dir)
 	}
 
 	r.Report.Resumed = false
@@ -363,6 +380,10 @@ func (r *Recovery) copyState(ctx context.Context) (err error) {
 	r.closers.Add(r.closeCopy)
 
 	if err = r.checkSurvivorStore(ctx); isStoreDamage(err) {
+		if r.dataDir.Document == nil {
+			return fmt.Errorf("both %s and the ledger are damaged (%w). Nothing was changed: restore that file from "+
+				"a copy, and run this command again", r.dataDir.Path(datadir.FileDocument), err)
+		}
 		r.Report.StateDamage, _, _ = strings.Cut(err.Error(), "\n") // closing the store repeats the error
 		r.rebuild = &rebuild{Recovery: r, damage: err}
 		err = r.rebuild.rebuildState(ctx)
@@ -445,10 +466,17 @@ func (r *Recovery) assessDisk() error {
 		return fmt.Errorf("%s has no ledger to recover from", r.dataDir.Dir)
 	}
 
+	r.dataDir.Document = cmp.Or(r.dataDir.Document, r.machine.ActiveDocument())
+	if r.dataDir.Votes() && !r.dataDir.RequestsReadmission() {
+		_, err := r.dataDir.RegionKeys(r.dataDir.Document)
+		r.Report.LostRegionKeys = datadir.IsDamaged(err) || errors.Is(err, fs.ErrNotExist)
+	}
+
 	_, statErr := os.Stat(r.dataDir.Path(datadir.FileLost))
 	hasLostEntries := statErr == nil
 	isDamaged := r.raft.Damage != nil || r.raft.AttachmentDamage != nil || r.rebuild != nil
-	r.stale = datadir.Rejection(r.dataDir.Dir) != nil || hasLostEntries || isDamaged
+	lacksFiles := len(r.Report.Replaced) > 0 || (r.Report.LostRegionKeys && r.raft.Alone) // other voters have the keys
+	r.stale = datadir.Rejection(r.dataDir.Dir) != nil || hasLostEntries || isDamaged || lacksFiles
 
 	return fsm.WithView(r.machine, func(v *fsm.View) error {
 		recovered, err1 := v.Documents().Recovery()

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/protocol/grant"
 )
 
@@ -49,6 +52,12 @@ func (r *Recovery) canStart(s survivorState) bool {
 	return r.dataDir.Votes() && s.self != nil && !s.needsKeys && !r.stale
 }
 
+// hasNewNodeKey reports whether the survivor's key is damaged. Under its new one, it replaces a voter, as a read
+// replica does.
+func (r *Recovery) hasNewNodeKey() bool {
+	return slices.Contains(r.Report.Replaced, datadir.FileNodeKey)
+}
+
 // checkSurvivor names the survivor in the report. It refuses one that the ledger does not allow to vote, before the
 // operator is asked.
 func (r *Recovery) checkSurvivor() error {
@@ -58,12 +67,12 @@ func (r *Recovery) checkSurvivor() error {
 	}
 
 	r.Report.ReadReplica = !r.dataDir.Votes()
-	r.Report.Survivor = r.dataDir.Identity.Name
+	r.Report.Survivor = cmp.Or(r.dataDir.Identity.Name, setup.RestoredName(r.dataDir.Identity.Region))
 
 	switch {
 	case standing.self != nil:
 		r.Report.Survivor = standing.self.Name
-	case r.dataDir.Votes():
+	case r.dataDir.Votes() && !r.hasNewNodeKey():
 		return fmt.Errorf("%s is no longer a voter of its region, and its key can never vote again: %s",
 			r.Report.Survivor, otherSurvivorAdvice)
 	case standing.revoked:

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -64,8 +65,8 @@ an empty directory.
 
 If the ledger in that directory is damaged, it is rebuilt from the backup and from the node's own
 later entries. The damaged files are kept in a subdirectory, without the texts that were recovered.
-A workstation's own region needs no key and keeps its generation, so it is repaired only if no entry
-is lost.
+A voter's damaged keys, node.json and federation.json are replaced. A workstation's own region needs
+no operator and keeps its generation, so it is repaired only if no entry and no key is lost.
 
 The command uses only that directory, the backup, and attested entries from another region, once an
 operator there approves. It names surviving nodes that have more entries, shows what would be lost,
@@ -209,8 +210,8 @@ func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgres
 // isWorkstation reports whether the data directory is that of this workstation's own region, and no key was given.
 func (opts *recoverOptions) isWorkstation() bool {
 	home, err1 := homedir.Find()
-	own, err2 := os.Stat(home.Path(homedir.Region, datadir.FileNode))
-	given, err3 := os.Stat(filepath.Join(opts.dataDir, datadir.FileNode))
+	own, err2 := os.Stat(home.Path(homedir.Region))
+	given, err3 := os.Stat(opts.dataDir)
 	return errors.Join(err1, err2, err3) == nil && os.SameFile(own, given) && opts.OperatorKey == ""
 }
 
@@ -282,6 +283,10 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 	fmt.Fprintf(w, "continues with\t%s, the latest from %s\n", describe.Entries(r.Entries), describe.LogTime(r.LogTime))
 	if r.Entries > r.Own {
 		fmt.Fprintf(w, "\t%d of them come from the Raft log or other regions\n", r.Entries-r.Own)
+	}
+
+	if len(r.Replaced) > 0 {
+		fmt.Fprintf(w, "replaces\tthe damaged %s\n", strings.Join(r.Replaced, ", "))
 	}
 
 	for _, node := range r.Nodes {

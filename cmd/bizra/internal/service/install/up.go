@@ -232,10 +232,17 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 		}
 	}
 
-	if servicedir.HasRegion(u.Dir) {
-		return u.replaceOperator(ctx)
+	if !servicedir.HasRegion(u.Dir) {
+		return u.bootstrapRegion()
 	}
-	return u.bootstrapRegion()
+
+	// The service would report a damaged file only in its log. In a team, it does not open this directory.
+	if u.move == nil && !u.Dir.Has(settings.FileTeam) {
+		if _, err := datadir.Open(u.Dir.Path(homedir.Region)); err != nil {
+			return err
+		}
+	}
+	return u.replaceOperator(ctx)
 }
 
 // confirmNewLedger asks before a new ledger replaces one without an approver. See [upRun.replaceOperator].

@@ -18,7 +18,9 @@ func FindWritable() (homedir.Dir, error) {
 }
 
 // HasRegion reports whether this machine has a region of its own.
-func HasRegion(d homedir.Dir) bool { return d.Has(homedir.Region, datadir.FileNode) }
+func HasRegion(d homedir.Dir) bool {
+	return d.Has(homedir.Region, datadir.FileNode) || d.Has(homedir.Region, datadir.DirRaft)
+}
 
 // DefaultDataDir returns the default data directory of `bizra node`.
 func DefaultDataDir(d homedir.Dir) string { return datadir.Default(d.Path(homedir.Nodes)) }

@@ -1,0 +1,107 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"syscall"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// IsDamaged reports whether err says that a key, [FileNode] or [FileDocument] is damaged, missing or unreadable.
+func IsDamaged(err error) bool { return errors.Is(err, errDamaged) || errors.Is(err, syscall.EIO) }
+
+// LockDamaged is [Lock] for a recovery. In a voter's directory it accepts damage, and returns the names of the damaged
+// files. It replaces a damaged node key and identity in memory, until [DataDir.SaveRepaired]. Document is nil if that
+// is damaged, or if isUnrelated says that it is not the ledger's. The region's keys are not checked.
+func LockDamaged(dir string, isUnrelated bool) (d *DataDir, damaged []string, err error) {
+	d = &DataDir{Dir: dir}
+	if !d.hasRaftLog() {
+		d, err = Lock(dir)
+		return d, nil, err
+	}
+
+	for _, file := range []struct {
+		name string
+		load func() error
+	}{{FileNode, d.loadIdentity}, {FileNodeKey, d.loadNodeKey}, {FileDocument, d.loadDocument}} {
+		if err := file.load(); IsDamaged(err) {
+			damaged = append(damaged, file.name)
+		} else if err != nil {
+			return nil, nil, fmt.Errorf("%w: %w", ErrUnusable, err)
+		}
+	}
+
+	if isUnrelated {
+		d.Document, damaged = nil, append(damaged, FileDocument)
+	}
+	if region := d.findRegionByKeys(); region != "" && region != d.Identity.Region {
+		d.Identity.Version, d.Identity.Region, d.Identity.Role = FormatVersion, region, RoleVoter
+		damaged = append(damaged, FileNode)
+	}
+	if d.Identity.Region == "" {
+		return nil, nil, fmt.Errorf("%w: %s is damaged, and the keys and %s do not identify the region either. "+
+			"Nothing was changed: restore one of them from a copy", ErrUnusable, d.Path(FileNode), FileDocument)
+	}
+
+	if d.NodeKey == nil {
+		if d.NodeKey, err = pci.GenerateKey(); err != nil {
+			return nil, nil, err
+		}
+	}
+	if err := CheckOwner(dir); err != nil {
+		return nil, nil, err
+	}
+
+	slices.Sort(damaged)
+	return d, slices.Compact(damaged), d.takeLock()
+}
+
+// findRegionByKeys returns the region of the federation document whose keys the directory has, or "".
+func (d *DataDir) findRegionByKeys() string {
+	if d.Document == nil {
+		return ""
+	}
+
+	for _, region := range d.Document.Regions {
+		candidate := &DataDir{Dir: d.Dir, Identity: Identity{Region: region.Name}}
+		if _, err := candidate.RegionKeys(d.Document); err == nil {
+			return region.Name
+		}
+	}
+	return ""
+}
+
+// SaveRepaired overwrites the files that [LockDamaged] has found damaged, and saves doc.
+func (d *DataDir) SaveRepaired(damaged []string, doc *federation.Document) error {
+	if slices.Contains(damaged, FileNodeKey) {
+		if err := d.replaceKey(FileNodeKey, d.NodeKey); err != nil {
+			return err
+		}
+	}
+
+	if slices.Contains(damaged, FileNode) {
+		if err := d.saveIdentity(); err != nil {
+			return err
+		}
+	}
+	return d.SaveDocument(doc)
+}
+
+func (d *DataDir) saveIdentity() error {
+	identity, err := json.Marshal(d.Identity)
+	if err != nil {
+		return err
+	}
+	return durable.Replace(d.Path(FileNode), append(identity, '\n'))
+}
+
+func (d *DataDir) hasRaftLog() bool {
+	info, err := os.Stat(d.Path(DirRaft))
+	return err == nil && info.IsDir()
+}
