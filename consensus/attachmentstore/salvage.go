@@ -18,7 +18,7 @@ type SignedFunc func(index int64, digest [32]byte) (bool, error)
 // Repair makes the damaged store of a stopped voter usable again. It is for a region that has no intact voter.
 type Repair struct {
 	Entries        int64 // the size of the ledger; the region will use later indexes for other entries
-	HasLostEntries bool
+	HasLostEntries bool  // of the ledger or the Raft log, without which a staged attachment cannot be restored
 	IsSigned       SignedFunc
 	Erasures       []entry.Erasure // all that are in the ledger
 	LostErasures   []entry.Erasure // those of the lost entries

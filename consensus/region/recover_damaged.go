@@ -62,6 +62,9 @@ func (r *Recovery) openDamagedLog() error {
 	return err
 }
 
+// LastIndex returns the highest index that the Raft log is known to have had.
+func (r *Recovery) LastIndex() uint64 { return r.stored.last }
+
 // replaceDamagedLog gives the voter an empty Raft store. It moves the old files to a subdirectory, because they may
 // hold acknowledged proofs beyond the damage. After a crash in between, the store still counts as damaged, so the
 // recovery can be repeated.

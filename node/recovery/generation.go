@@ -235,7 +235,7 @@ func (r *Recovery) prepareAttachments(ctx context.Context, entries int64) error 
 
 	repair := attachmentstore.Repair{
 		Entries: entries, Erasures: erasures, RemainsDir: region.AttachmentDir(r.Report.DamagedFiles),
-		HasLostEntries: r.Report.UnreadLogEntries > 0,
+		HasLostEntries: r.Report.LogDamage != "",
 	}
 	if r.cfg.Backup != "" {
 		repair.Backup = r.cfg.Backup.AttachmentDir()

@@ -54,22 +54,14 @@ func (b *rebuild) rebuildState(ctx context.Context) (err error) {
 	}
 
 	b.findCertificate()
-	if err := b.replayBackup(ctx); err != nil {
-		return err
-	}
-	if err := b.replaySurvivor(ctx); err != nil {
+	if err := b.replayFrom(ctx, b.replayBackup); err != nil {
 		return err
 	}
 
-	// A snapshot is the last resort, because a ledger that begins with one has no earlier entries.
-	if b.machine.Size() == 0 && b.cfg.Backup == "" {
-		if err := b.closeCopy(); err != nil {
-			return err
-		}
-		if err := b.importOwnSnapshot(ctx); err != nil {
-			return err
-		}
-		if err := b.replaySurvivor(ctx); err != nil {
+	// A snapshot is the last resort, because a ledger that begins with one has no earlier entries. So a backup that is
+	// missing or damaged gets its chance first, unless this voter has pruned.
+	if b.machine.Size() == 0 || b.backupErr == nil {
+		if err := b.tryOwnSnapshots(ctx); err != nil {
 			return err
 		}
 	}
@@ -90,16 +82,32 @@ func (r *Recovery) replayUnflushed(ctx context.Context) error {
 
 	flushed := r.machine.Size()
 	b.findCertificate()
-	if err := b.replayEntryFiles(ctx); err != nil || r.machine.Size() == flushed {
+	if err := b.replayEntryFiles(ctx); err != nil {
 		return err
 	}
+	if r.machine.Size() > flushed {
+		r.rebuild = b
+		return b.resumeLog(ctx)
+	}
 
-	r.rebuild = b
-	return b.resumeLog(ctx)
+	// If even the log's high-water mark is behind the state, nothing says where the log ended.
+	if applied, _ := r.machine.AppliedIndex(); r.raft.LastIndex() < applied {
+		r.rebuild = b
+		b.isComplete = true
+		b.isEndUnknown = true
+	}
+	return nil
 }
 
-// replaySurvivor opens the working copy, and continues it with the survivor's entry files and Raft log.
-func (b *rebuild) replaySurvivor(ctx context.Context) error {
+// replayFrom replaces the working copy with what begin writes, and continues it with the survivor's entry files and
+// Raft log.
+func (b *rebuild) replayFrom(ctx context.Context, begin func(context.Context) error) error {
+	if err := errors.Join(b.closeCopy(), b.cfg.Env.RemoveStore(b.raft.Dir)); err != nil {
+		return err
+	}
+	if err := begin(ctx); err != nil {
+		return err
+	}
 	if err := b.openCopy(b.findDocument); err != nil {
 		return err
 	}
@@ -107,7 +115,9 @@ func (b *rebuild) replaySurvivor(ctx context.Context) error {
 		return err
 	}
 
-	b.isEndUnknown = false // an earlier attempt may have set it
+	// An earlier attempt may have set these.
+	b.isComplete = false
+	b.isEndUnknown = false
 	return b.resumeLog(ctx)
 }
 

@@ -119,6 +119,48 @@ func TestRepair_ReplaysUnflushedEntries(t *testing.T) {
 	})
 }
 
+func TestRepair_RefusesWorkstationWithoutLogAndMarks(t *testing.T) {
+	check.E2E(t)
+
+	dir := newCrashed(t).afterPowerLoss(t).DataDir
+	destroyLog(t, dir)
+	check.NoError(t, os.Remove(filepath.Join(dir, datadir.DirRaft, "marks")))
+
+	_, err := runRecovery(t.Context(), Config{DataDir: dir})
+	wantError(t, "the repair of a workstation", err, "may have destroyed entries")
+}
+
+// A text is synced with its Raft entry, and reaches the attachment store later.
+func TestRepair_KeepsStagedTextsOfDamagedRaftEntry(t *testing.T) {
+	check.E2E(t)
+
+	s := newSurvivor(t, nil)
+	synced := s.copyDataDir(t).DataDir
+	check.NoError(t, s.Up(t.Context()))
+	s.openSessions(t, 2)
+	check.Must(s.Prune(t.Context()))
+	check.NoError(t, s.Down())
+	s.entries, _ = readLedger(t, s.DataDir())
+	last := len(s.entries) - 1
+
+	cfg := s.copyDataDir(t)
+	for _, file := range check.Must(os.ReadDir(region.AttachmentDir(cfg.DataDir))) {
+		if file.IsDir() {
+			continue
+		}
+		path := filepath.Join(region.AttachmentDir(cfg.DataDir), file.Name())
+		check.NoError(t, os.Remove(path))
+		if content, err := os.ReadFile(filepath.Join(region.AttachmentDir(synced), file.Name())); err == nil {
+			check.NoError(t, os.WriteFile(path, content, 0o600))
+		}
+	}
+	s.damageCommand(t, cfg.DataDir, last)
+
+	report := check.Must(runRecovery(t.Context(), cfg))
+	kept := check.Must(os.ReadFile(filepath.Join(region.AttachmentDir(report.DamagedFiles), "staged")))
+	check.Equal(t, bytes.Contains(kept, []byte(s.texts[int64(last)])), true)
+}
+
 // Nothing shows whether the Raft log had entries beyond the entry files.
 func TestRepair_ReportsPossibleLossWithoutStateAndLog(t *testing.T) {
 	check.E2E(t)

@@ -16,27 +16,49 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// importOwnSnapshot begins the closed working copy with the oldest usable snapshot of a survivor that has pruned. If
-// there is none, the copy is empty.
-func (b *rebuild) importOwnSnapshot(ctx context.Context) error {
+// errUnusableSnapshot marks the errors of a snapshot's import.
+var errUnusableSnapshot = errors.New("cannot be used")
+
+// tryOwnSnapshots begins again with a snapshot of the survivor, if the working copy lacks entries and ends before that
+// snapshot. It prefers the oldest one, whose ledger begins earliest.
+func (b *rebuild) tryOwnSnapshots(ctx context.Context) error {
 	snapshots := snapshot.NewDir(snapshot.PathOf(b.stateDir))
 	list, err := snapshots.List()
-	if err := errors.Join(err, b.cfg.Env.RemoveStore(b.raft.Dir)); err != nil {
+	if err != nil {
 		return err
 	}
 
+	best := b.replayBackup
+	reached := b.machine.Size()
+	var chosen *snapshot.Info
 	for _, info := range list {
-		err := b.importSnapshot(ctx, snapshots, &info)
-		if err == nil {
-			b.cfg.Notef("WARNING: without --backup, the ledger is rebuilt from this node's snapshot, and begins at "+
-				"entry %d. Earlier entries that it has not pruned remain only in the damaged files.", info.First())
-			return nil
+		if info.Size <= reached {
+			continue
 		}
 
-		b.cfg.Notef("The snapshot at entry %d cannot be used: %v", info.Size, err)
-		if err := errors.Join(context.Cause(ctx), b.cfg.Env.RemoveStore(b.raft.Dir)); err != nil {
+		begin := func(ctx context.Context) error {
+			if err := b.importSnapshot(ctx, snapshots, &info); err != nil {
+				return fmt.Errorf("%w: %w", errUnusableSnapshot, err)
+			}
+			return nil
+		}
+		switch err := b.replayFrom(ctx, begin); {
+		case err == nil:
+			best, chosen = begin, &info
+			reached = b.machine.Size()
+		case errors.Is(err, errUnusableSnapshot) && ctx.Err() == nil:
+			b.cfg.Notef("The snapshot at entry %d %v", info.Size, err)
+		default:
 			return err
 		}
+	}
+
+	if chosen != nil {
+		b.cfg.Notef("WARNING: no backup reaches the damage, so the ledger is rebuilt from this node's snapshot, and "+
+			"begins at entry %d. Earlier entries that it has not pruned remain in the damaged files.", chosen.First())
+	}
+	if b.machine == nil { // the last attempt has failed
+		return b.replayFrom(ctx, best)
 	}
 	return nil
 }

@@ -421,6 +421,40 @@ func TestRebuild_RepairsPrunedVoterFromOwnSnapshot(t *testing.T) {
 	}
 }
 
+func TestRebuild_PrefersOwnSnapshotToOutdatedBackup(t *testing.T) {
+	check.E2E(t)
+
+	voter, err := nodetest.StartWith(t.Context(), nodetest.Options{DaysAgo: 9, Configure: func(cfg *node.Config) {
+		cfg.Keep = 2
+		cfg.Archive = "none"
+		trimLog(cfg)
+	}}, fsmtest.ShortHistory)
+	check.NoError(t, err)
+	defer voter.Stop()
+
+	source := check.Must(client.New(client.Config{URLs: []string{voter.URL}}))
+	defer source.Close()
+	outdated := backup.Dir(t.TempDir())
+	check.Must(voter.PassDay(t.Context(), 20))
+	check.Must(backup.Run(t.Context(), backup.Config{Source: source, Dir: outdated}))
+	for _, proofs := range []int{300, 300, 300, 300, 300, 2} {
+		check.Must(voter.PassDay(t.Context(), proofs))
+	}
+	check.NoError(t, voter.Down())
+
+	dir := voter.DataDir()
+	want, _ := readLedger(t, dir)
+	check.Equal(t, want[ledger.TileWidth-1], nil) // pruned beyond the backup
+	check.NoError(t, os.Remove(check.Must(filepath.Glob(filepath.Join(dir, datadir.DirState, "*.sst")))[0]))
+
+	report, err := runRecovery(t.Context(), Config{DataDir: dir, Backup: outdated, Operator: voter.Operator})
+	check.NoError(t, err)
+	check.Equal(t, report.Loss, nil)
+	got, _ := readLedger(t, dir)
+	check.Equal(t, got[len(want)-1], want[len(want)-1])
+	mustFsck(t, dir)
+}
+
 func TestRebuild_RefusesStoreOfLaterPebble(t *testing.T) {
 	check.E2E(t)
 

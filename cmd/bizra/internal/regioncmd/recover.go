@@ -317,8 +317,11 @@ func (opts *recoverOptions) listWarnings(report *recovery.Report) (warnings []st
 				"lost. If you trust that node, stop it and recover there instead.", terminal.Escape(node.Name)))
 		}
 	}
-	if report.Loss != nil {
-		warnings = append(warnings, describeLoss(report.Loss)+" will be LOST, because neither the entry files, the "+
+	if loss := report.Loss; loss != nil && loss.Entries == 0 {
+		warnings = append(warnings, describeLoss(loss)+" may be LOST, because the damage hides where the ledger "+
+			"ended. If you have a later backup or another node, use that instead.")
+	} else if loss != nil {
+		warnings = append(warnings, describeLoss(loss)+" will be LOST, because neither the entry files, the "+
 			"backup nor the Raft log can supply the first. If you have a later backup or another node, use that "+
 			"instead.")
 	}
@@ -375,7 +378,11 @@ func describeLoss(loss *recovery.Loss) string {
 // describeDamage prints what a repair has lost, and what it has kept.
 func describeDamage(w io.Writer, report *recovery.Report) {
 	if report.Loss != nil {
-		fmt.Fprintf(w, "Lost to the damage: %s.\n", describeLoss(report.Loss))
+		lost := "Lost"
+		if report.Loss.Entries == 0 {
+			lost = "Possibly lost"
+		}
+		fmt.Fprintf(w, "%s to the damage: %s.\n", lost, describeLoss(report.Loss))
 		for _, command := range report.Loss.Erasures {
 			fmt.Fprintf(w, "Repeat this lost erasure:  %s\n", terminal.Escape(command))
 		}
