@@ -57,9 +57,12 @@ func LockDamaged(dir string, isUnrelated bool) (d *DataDir, damaged []string, er
 	if err := CheckOwner(dir); err != nil {
 		return nil, nil, err
 	}
+	if err := d.takeLock(); err != nil {
+		return nil, nil, err
+	}
 
 	slices.Sort(damaged)
-	return d, slices.Compact(damaged), d.takeLock()
+	return d, slices.Compact(damaged), nil
 }
 
 // findRegionByKeys returns the region of the federation document whose keys the directory has, or "".
