@@ -106,7 +106,9 @@ func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (result h
 // follows public reports, the others are invented. The cases mine9-* of invented.jsonl were selected because the guard
 // evaluates them correctly, so they detect regressions but do not measure quality.
 func TestCorpus_MeetsAccuracy(t *testing.T) {
-	j := policy.NewEvaluator(settings.DefaultPolicy())
+	rules := settings.DefaultPolicy()
+	rules.Labels = withoutUndeclared(rules.Labels)
+	j := policy.NewEvaluator(rules)
 	for name, least := range map[string]struct{ deny, ask, allow float64 }{
 		"cases":    {0.99, 1, 1},
 		"invented": {0.99, 0.97, 0.999},

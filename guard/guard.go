@@ -49,6 +49,12 @@ type Call struct {
 	Declared *effect.Declaration // may be nil
 	Writes   bool                // an annotation says that the tool writes
 	Destroys bool                // an annotation says that the tool may destroy something
+	Reads    bool                // an annotation says that the tool only reads; it removes no effect
+
+	// These concern [effect.Undeclared].
+	Described    bool // the tool may have a declaration in code that this analysis cannot see
+	NamesServers bool // the agent is a CLI that names MCP tools with their server, so any other tool is its own
+	FromSDK      bool // the developer can declare the tool in code
 
 	Budget *Budget // may be nil
 
@@ -242,7 +248,7 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		all = append(all, shell.Unfollowed("", err.Error()))
 	}
 
-	found = dropRedundantGuesses(addDeclaredEffects(call, g.deduplicate(all), matcher))
+	found = dropRedundantGuesses(addDeclaredEffects(call, g.markUndeclared(call, g.deduplicate(all)), matcher))
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }

@@ -3,6 +3,7 @@ package guard_test
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -64,7 +65,14 @@ func defaultRulesAndGuard(t testing.TB) ([]effect.Rule, *guard.Guard) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return c.Rules, guard.New(guard.Config{Labels: c.Labels})
+	return c.Rules, guard.New(guard.Config{Labels: withoutUndeclared(c.Labels)})
+}
+
+// withoutUndeclared leaves out the label that would hold every unknown tool, and so hide what the guard finds in a call.
+func withoutUndeclared(labels map[string][]string) map[string][]string {
+	labels = maps.Clone(labels)
+	delete(labels, string(effect.Undeclared))
+	return labels
 }
 
 func defaultGuardAndRules(t *testing.T) (*guard.Guard, []effect.Rule) {
@@ -73,7 +81,7 @@ func defaultGuardAndRules(t *testing.T) (*guard.Guard, []effect.Rule) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return guard.New(guard.Config{Labels: c.Labels}), c.Rules
+	return guard.New(guard.Config{Labels: withoutUndeclared(c.Labels)}), c.Rules
 }
 
 // newDecider returns a function that applies the default constitution to a command.

@@ -92,7 +92,7 @@ func (q *Inquiry) Resolve(ctx context.Context) (Response, error) {
 	q.canPrompt = att.Call.CanAsk && q.gate.home.Outbox().IsAttended(ctx, att.Pending.Agent)
 
 	// Instances of an agent, and processes that resume a conversation, poll under a new session each time.
-	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Conversation == ""
+	q.recordsSessions = !q.gate.home.IsStandalone() && att.Call.Owner().Approvals == ""
 
 	// If a prompt is enough, it need not wait for the region, unless the call already has a request there.
 	needsSignature := !q.isPromptEnough() && att.Ruling.MayNeedApproval()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/record"
@@ -32,11 +33,11 @@ const requestRetryDelay = 30 * time.Second
 func (m *Manager) NewRequest(att *record.Attempt) *Request {
 	request := &Request{
 		At:           att.Line.At,
-		Conversation: att.Call.Conversation,
+		Conversation: att.Call.Owner().Approvals,
 		Project:      att.Line.Project,
 		Dir:          att.Line.Dir,
 		Tool:         att.Call.Tool,
-		ToolVersion:  att.Call.ToolVersion(),
+		ToolVersion:  toolVersion(att),
 		Input:        att.Call.Input,
 		Text:         att.Call.Input.AppendCanonical(nil),
 		Effects:      att.Ruling.Effects,
@@ -63,6 +64,15 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		request.Sent.Directories = ""
 	}
 	return request
+}
+
+// toolVersion returns [Request.ToolVersion]. An undeclared tool has one, so that its standing approval covers no other.
+func toolVersion(att *record.Attempt) string {
+	version := att.Call.ToolVersion()
+	if version == "" && effect.LabelsOf(att.Ruling.Effects).Has(string(effect.Undeclared)) {
+		return homefile.ShortDigest([]byte(att.Call.Tool))
+	}
+	return version
 }
 
 // identifyRequest builds the inquiry's request, computes its call ID, and loads its note. It does not contact the

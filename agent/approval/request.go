@@ -45,7 +45,7 @@ type Request struct {
 
 	// The call ID covers these fields.
 	AgentID      string          `json:"agent_id"`
-	Conversation string          `json:"conversation,omitempty"` // if the application has named it
+	Conversation string          `json:"conversation,omitempty"` // see [policy.Owner.Approvals]
 	Project      string          `json:"project"`
 	Dir          string          `json:"dir"`
 	Tool         string          `json:"tool"`

@@ -11,7 +11,7 @@ import (
 // neededStanding returns the standing approval that the call would need, whether or not it has been granted.
 func (q *Inquiry) neededStanding() (*StandingApproval, error) {
 	call := q.att.Call
-	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Dir), call.ToolVersion())
+	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Dir), toolVersion(q.att))
 }
 
 // isCoveredBy reports whether the call stays within the rule and the project of a standing approval.

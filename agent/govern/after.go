@@ -40,7 +40,7 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 	hasSettings := false
 	defer func() {
 		if !hasSettings {
-			g.tracker.NoteGap(call.ConversationName())
+			g.tracker.NoteGap(call.Owner().Name)
 		}
 	}()
 
@@ -93,10 +93,10 @@ func (p *pipeline) trackResult(ctx context.Context, call *policy.Call, traced *o
 	}
 
 	if result.Unread {
-		p.tracker.NoteGap(call.ConversationName())
+		p.tracker.NoteGap(call.Owner().Name)
 	}
 
-	warning, err := p.tracker.AddResult(ctx, call.ConversationName(), traced, result.Output)
+	warning, err := p.tracker.AddResult(ctx, call.Owner().Name, traced, result.Output)
 	result.warn(warning)
 	return err
 }

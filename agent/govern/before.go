@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/guard/origin"
 )
 
@@ -55,6 +56,19 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	if call.Rejected {
 		return pipe.denyRejected(ctx, att)
 	}
+
+	// Likewise, two equal payments could both find that they are the first.
+	if effect.MovesMoney(att.Ruling.Effects) {
+		lock, err := pipe.recorder.LockPayment(ctx, call)
+		if err != nil {
+			return pipe.handleFault(ctx, att, err)
+		}
+		defer lock.Close()
+
+		if !att.Ruling.MayRepeat && pipe.recorder.MayRepeatPayment(call) {
+			att = pipe.newAttempt(call, began)
+		}
+	}
 	att = pipe.matchRequestedOrigin(ctx, att)
 
 	if call.CheckOnly {
@@ -71,7 +85,9 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	decision := pipe.decideAttempt(ctx, att)
 	if decision.Verdict != effect.Deny {
 		g.analyses.add(call, att.Ruling)
-		decision.Key = call.Key
+		if call.Owner().IsNamed || call.Step != "" { // see [pipeline.linkScopedPayment]
+			decision.Key = call.Key
+		}
 		decision.Ticket = att.Ticket
 	}
 
@@ -101,10 +117,12 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 		// An adapter passes an agent CLI's session as the conversation only to get a key. Drop it too, because the
 		// CLI's hook knows no conversation, and both must derive the same call ID.
 		if call.FromSDK() && call.Conversation == call.Session {
-			call.Budget = call.BudgetName()
+			call.Budget = call.Owner().Budget
 			call.Conversation = ""
 		}
 	}
+
+	p.linkScopedPayment(call, ruled)
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
 	needsReceipt := p.needsReceipt(att)
@@ -114,6 +132,25 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 	att.WriteAhead = needsReceipt || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
 	att.DigestInput()
 	return att
+}
+
+// linkScopedPayment lets the region recognize equal payments that require approval in different scopes. Their call IDs
+// differ, so an approver would otherwise sign each as the first. The tool never gets this key, because the payments may
+// be those of two customers.
+func (p *pipeline) linkScopedPayment(call *policy.Call, ruled *policy.Ruling) {
+	owner := call.Owner()
+	if owner.IsNamed || owner.Approvals == "" || call.Step != "" {
+		return
+	}
+
+	call.Key = ""
+	switch {
+	case ruled.Verdict != effect.Ask || ruled.Rule == fate.RepeatRuleName || !effect.MovesMoney(ruled.Effects):
+	case call.Declared != nil && call.Declared.IdempotentMillis > 0: // the region would take it for a retry
+		call.Scope = ""
+	default:
+		call.Key = call.ContentDigest("")
+	}
 }
 
 // earlierAlarm marks an attempt as one with an untrusted target.
@@ -226,7 +263,7 @@ func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decis
 		decision = deliverDenial(ctx, inquiry, decision)
 	}
 	decision.addAdvice(falseAlarmHint)
-	if p.tracker.KeepExcerpt(att.Call.ConversationName(), att.Line, att.Began, att.Ruling.Rating.Noise) {
+	if p.tracker.KeepExcerpt(att.Call.Owner().Name, att.Line, att.Began, att.Ruling.Rating.Noise) {
 		decision.addAdvice(reportHint)
 	}
 	if rules, _ := p.home.PolicyOrDefault(); len(p.home.UnsignedChanges(rules)) > 0 {
@@ -251,7 +288,7 @@ func (p *pipeline) decideWithRetry(
 
 	// A call that the region accepts uses up limits and approvals, even if the budget then denies it. The lock makes
 	// each call see what the previous one spent. The highest tier is rarely exhausted, so its calls stay parallel.
-	hasLowBudget := att.Call.BudgetName() != "" && !att.Call.PerTurn && att.Ruling.Tier < budget.Mega
+	hasLowBudget := att.Call.Owner().Budget != "" && !att.Call.PerTurn && att.Ruling.Tier < budget.Mega
 	if needsRegion && hasLowBudget {
 		lock, err := p.recorder.LockBudget(ctx, att.Call)
 		if err != nil {
@@ -305,7 +342,7 @@ const ruleBudget = "budget"
 // enforceBudget overrules an attempt with a denial if its turn or conversation has no budget left. It must run before
 // any approval is used. The region learns of most calls after they have run, so it cannot enforce this budget.
 func (p *pipeline) enforceBudget(att *record.Attempt) error {
-	if att.Call.BudgetName() == "" || att.Ruling.Verdict == effect.Deny || p.isObserveMode() {
+	if att.Call.Owner().Budget == "" || att.Ruling.Verdict == effect.Deny || p.isObserveMode() {
 		return nil
 	}
 

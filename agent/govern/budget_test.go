@@ -163,7 +163,7 @@ func TestBudget_PromptRefillsCallsThatHookSees(t *testing.T) {
 			return first, second
 		},
 		"hook and proxy": func() (first, second *policy.Call) {
-			first, second = governtest.CallAtTwoIntegrations(t, "proxy", "look")
+			first, second = governtest.CallAtTwoIntegrations(t, "proxy", "get_order")
 			first.PerTurn = true
 			second.Budget = second.Session
 			return first, second

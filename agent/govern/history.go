@@ -42,7 +42,7 @@ func (g *Governor) LoadHistory(
 
 	// The failure is logged, and has left a gap.
 	_ = g.runTracked(ctx, call, func(ctx context.Context, p *pipeline) error {
-		history, err := p.tracker.NewHistory(call.ConversationName())
+		history, err := p.tracker.NewHistory(call.Owner().Name)
 		if history == nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (g *Governor) runTracked(
 ) error {
 	err := g.runLogged(ctx, event, work)
 	if err != nil {
-		g.tracker.NoteGap(event.ConversationName())
+		g.tracker.NoteGap(event.Owner().Name)
 	}
 	return err
 }

@@ -212,6 +212,7 @@ func (p *proxy) describe(ctx context.Context, req *request, name string, pending
 		readOnly := definition.At("annotations", "readOnlyHint")
 		pending.Definition = fmt.Sprintf("%x", pci.DigestOf(definition))
 		pending.Writes = readOnly.Kind() == pci.BoolKind && !readOnly.Bool()
+		pending.Reads = readOnly.Bool()
 		pending.Destroys = definition.At("annotations", "destructiveHint").Bool() && !readOnly.Bool()
 		pending.schema = definition.At("inputSchema")
 	}

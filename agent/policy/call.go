@@ -2,7 +2,6 @@ package policy
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -50,7 +49,10 @@ type Call struct {
 	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
 	Conversation string
 
-	// Budget replaces Conversation as the name of the call's budget, without binding approvals; see [Call.BudgetName].
+	// Scope keeps the approvals of a call without a conversation to one block, run or paused call; see [Call.Owner].
+	Scope string
+
+	// Budget replaces Conversation as the name of the call's budget, without binding approvals; see [Owner.Budget].
 	Budget string
 
 	// Step is the application's name for a part of its conversation, or "". It tells equal calls apart. It is never a
@@ -70,6 +72,7 @@ type Call struct {
 	Definition string
 	Writes     bool // an annotation says that the tool writes; that can only add an effect
 	Destroys   bool // likewise, that it may destroy something
+	Reads      bool // likewise, that it only reads; that only spares it the label [effect.Undeclared]
 
 	// These let the gateway's call be found after a framework has completed or converted its arguments.
 	Defaults []string  // names of the arguments that have their default value, so that a model may have left them out
@@ -132,16 +135,22 @@ func (c *Call) Validate() error {
 // The bytes are frozen ("The idempotency key" in docs/spec/governance.md). If two releases derive different keys, a
 // payment that is retried during a rollout is paid twice.
 func (c *Call) KeyFor(agent string) string {
-	if c.Step == "" && c.Conversation == "" {
+	owner := c.Owner()
+	if c.Step == "" && !owner.IsNamed {
 		return ""
 	}
 
 	names := []byte("bizra-idempotency-key-v1:")
-	for _, name := range []string{agent, c.ConversationName(), c.Step, c.Tool} {
+	for _, name := range []string{agent, owner.Name, c.Step, c.Tool} {
 		names = pci.AppendString(names, name)
 	}
 	sum := sha256.Sum256(appendWithoutNulls(names, c.KeyedInput()))
 	return hex.EncodeToString(sum[:])
+}
+
+// ContentDigest returns a digest that is equal for an agent's calls if their keys would be in one conversation and step.
+func (c *Call) ContentDigest(agent string) string {
+	return (&Call{Conversation: "any", Tool: c.Tool, Input: c.Input}).KeyFor(agent)
 }
 
 // appendWithoutNulls appends an input in canonical form, without the arguments that are null. A nested null stays,
@@ -181,19 +190,13 @@ func withoutTrailingZeros(text string) string {
 // equal ID is a new call.
 func (c *Call) MayRepeat() bool { return c.Event != EventGateway && c.Event != EventMCP }
 
+// namesServers reports whether the call's agent is a CLI that puts the server into the name of every MCP tool.
+func (c *Call) namesServers() bool {
+	return slices.Contains([]string{"claude-code", "claude-code-sdk", "codex", "gemini", "qwen"}, c.Agent)
+}
+
 // FromSDK reports whether the call comes from an SDK.
 func (c *Call) FromSDK() bool { return c.Event == "" }
-
-// ConversationName returns the name under which the call's conversation is tracked: Conversation, or else Session.
-func (c *Call) ConversationName() string { return cmp.Or(c.Conversation, c.Session) }
-
-// BudgetName returns the name under which the machine counts the call toward budget.tier_max, or "" if it does not.
-func (c *Call) BudgetName() string {
-	if c.PerTurn {
-		return c.Session
-	}
-	return cmp.Or(c.Budget, c.Conversation)
-}
 
 // HasTool reports whether other is the call's tool as another integration names it. For a proxy's call, it ignores the
 // server in mcp__SERVER__TOOL, because a CLI has its own name for that.

@@ -27,10 +27,10 @@ func TestEvaluator_DisclosesInputsOfUnattendedAgents(t *testing.T) {
 		standalone        bool
 		tool, input, want string
 	}{
-		{"an unattended agent", unattended, false, "ship", order, order},
-		{"a workstation's agent", &effect.Who{Agent: "ada.python"}, false, "ship", order, ""},
-		{"an unknown agent on a workstation", nil, false, "ship", order, ""},
-		{"an unknown agent in a container", nil, true, "ship", order, order},
+		{"an unattended agent", unattended, false, "get_order", order, order},
+		{"a workstation's agent", &effect.Who{Agent: "ada.python"}, false, "get_order", order, ""},
+		{"an unknown agent on a workstation", nil, false, "get_order", order, ""},
+		{"an unknown agent in a container", nil, true, "get_order", order, order},
 		{"a request to a model", unattended, true, effect.ModelTool, order, ""},
 		{"a memory", unattended, true, "mcp__bizra__remember", `{"text":"Ada is ill"}`, `{"text":"\u2026"}`},
 	} {
@@ -75,7 +75,7 @@ func TestEvaluator_NotesWhenLeaderWillReadTime(t *testing.T) {
 		}
 
 		env := Environment{Who: &effect.Who{Unattended: !c.private}, Now: noon}
-		if got := simulate(policy, env, "ship", `{"order":7}`); got.ClearedByTime != c.want {
+		if got := simulate(policy, env, "get_order", `{"order":7}`); got.ClearedByTime != c.want {
 			t.Errorf("%s: ClearedByTime is %t, want %t", c.name, got.ClearedByTime, c.want)
 		}
 	}

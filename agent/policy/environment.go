@@ -72,6 +72,10 @@ func (env Environment) GuardCall(c *Call) guard.Call {
 		Destroys: c.Destroys,
 		Own:      env.BizraHome,
 		View:     env.View,
+
+		Reads:        c.Reads,
+		NamesServers: c.namesServers(),
+		FromSDK:      c.FromSDK() && c.Session != "",
 	}
 }
 

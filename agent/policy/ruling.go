@@ -32,6 +32,8 @@ type Ruling struct {
 
 	// Repeat is set if the region remembers the key of the call, and may hold it as a repeat; see [Ruling.Limits].
 	Repeat *effect.Rule
+	// MayRepeat says that this machine holds the call as a repeat; see [Facts.MayRepeat].
+	MayRepeat bool
 
 	// NeedsLicense says that the constitution declares a resource for the tool; see [Ruling.Limits].
 	NeedsLicense bool

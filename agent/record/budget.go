@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// Charge is a call's place in a budget; see [policy.Call.BudgetName].
+// Charge is a call's place in a budget; see [policy.Owner.Budget].
 type Charge struct {
 	Budget string `json:"budget"` // see [Recorder.budgetKey]
 	Number int64  `json:"number"` // the first call has 1
@@ -25,7 +25,7 @@ func (r *Recorder) budgetKey(name string) string { return r.home.KeyedDigest("bu
 // LockBudget waits until no other goroutine or process holds the lock of a call's budget. The budgets share 256 lock
 // files.
 func (r *Recorder) LockBudget(ctx context.Context, call *policy.Call) (*os.File, error) {
-	return durable.Lock(ctx, r.home.Path("locks", "budget-"+homefile.KeyOf(call.BudgetName())[:2]), durable.LockPoll)
+	return durable.Lock(ctx, r.home.Path("locks", "budget-"+homefile.KeyOf(call.Owner().Budget)[:2]), durable.LockPoll)
 }
 
 // IsBudgetExhausted reports whether the attempt's budget has no room for its call. A repeat of a call that is already
@@ -50,7 +50,7 @@ func (att *Attempt) isAlreadyCounted(tx *store.Tx) bool {
 // chargeFor returns the next place in a call's budget, unless the first integration has counted the call there. first
 // may be nil.
 func (r *Recorder) chargeFor(tx *store.Tx, call *policy.Call, first *Pending) (_ Charge, isNew bool) {
-	key := r.budgetKey(call.BudgetName())
+	key := r.budgetKey(call.Owner().Budget)
 
 	// A proxy outlasts the turns of an agent CLI, so it must not count the calls that the CLI's hook has counted.
 	isCharged := first != nil && first.Charge.Number > 0
@@ -63,7 +63,7 @@ func (r *Recorder) chargeFor(tx *store.Tx, call *policy.Call, first *Pending) (_
 // countCall charges an allowed call to its budget, if it has one. first is the call's record at another integration, or
 // nil. It returns [ErrOvertaken] if a concurrent call has used the rest of the budget.
 func (r *Recorder) countCall(tx *store.Tx, att *Attempt, first *Pending) error {
-	if att.Call.BudgetName() == "" {
+	if att.Call.Owner().Budget == "" {
 		return nil
 	}
 

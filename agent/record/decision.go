@@ -55,6 +55,7 @@ func (r *Recorder) storeUnlessDuplicate(tx *store.Tx, att *Attempt, keys dedupKe
 				return err
 			}
 			mergeIntoFirst(tx, first, att, keys)
+			r.notePayment(tx, att, first.Record)
 			return nil
 		}
 		if err := r.supersedeGatewayCall(tx, first, att.Call); err != nil {
@@ -100,6 +101,7 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 	}
 	att.Pending.save(tx)
 	att.addToEarlierCalls(tx, att.Line.ID)
+	r.notePayment(tx, att, att.Line.ID)
 	return outbox.CheckRoom(tx)
 }
 

@@ -1,9 +1,11 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -19,6 +21,14 @@ import (
 // earlierKey identifies a call among the earlier calls. It is equal for its repeats, and at the gateway and a hook.
 func earlierKey(active *settings.Settings, call *policy.Call) string {
 	return homefile.KeyOf(call.ID + "\x00" + matchDigest(active, call.Dir, call.Tool, call.Input))
+}
+
+// historyKey returns the key of the earlier calls of a call's owner. It is a digest, because a conversation's name is
+// erasable. It covers the agent, because two programs may both name a conversation "1". It covers the user,
+// because several may share a conversation.
+func historyKey(active *settings.Settings, call *policy.Call) string {
+	owner := call.Owner()
+	return active.KeyedDigest("earlier", active.AgentID(call.Agent)+"\x00"+owner.User+"\x00"+owner.Name)
 }
 
 // toEarlierCall returns the call as later conditions will see it, or nil if no rule reads earlier calls.
@@ -39,7 +49,14 @@ func (att *Attempt) toEarlierCall() *store.EarlierCall {
 func (att *Attempt) addToEarlierCalls(tx *store.Tx, record string) {
 	if kept := att.toEarlierCall(); kept != nil {
 		kept.Record = record
-		tx.AddEarlier(att.Call.Session, *kept)
+		isNamed := att.Call.Owner().IsNamed
+		if isNamed {
+			tx.AddEarlier(historyKey(att.settings, att.Call), *kept)
+		}
+		// A block may enclose several conversations. A process's default session links none.
+		if !isNamed || att.Call.Scope != "" {
+			tx.AddEarlier(att.Call.Session, *kept)
+		}
 	}
 }
 
@@ -52,7 +69,9 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 
 	probe := r.newUnevaluatedAttempt(call)
 	err := r.home.Store.View(func(tx *store.Tx) {
-		stored, complete = tx.EarlierCalls(call.Session)
+		ofSession, isSessionComplete := tx.EarlierCalls(call.Session)
+		stored, complete = tx.EarlierCalls(historyKey(r.home.Settings, call))
+		stored, complete = append(ofSession, stored...), complete && isSessionComplete
 		first = r.findFirstIntegration(tx, probe)
 		for _, pending := range pendingWithSameKey(tx, call) {
 			repeated[pending.Record] = !pending.Overdue && pending.belongsTo(probe.Pending.Agent, probe.Pending.Owner)
@@ -71,8 +90,15 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 	ownKey := earlierKey(r.home.Settings, call)
 	mayBeRepeat := call.ID != "" && call.MayRepeat()
 
+	slices.SortStableFunc(stored, func(a, b store.EarlierCall) int { return cmp.Compare(a.Millis, b.Millis) })
+	seen := map[string]bool{}
 	calls := make([]condition.EarlierCall, 0, len(stored))
 	for _, other := range stored {
+		if seen[other.Record] {
+			continue
+		}
+		seen[other.Record] = true
+
 		isFirstAttempt := mayBeRepeat && other.Key == ownKey && repeated[other.Record]
 		isItself := isFirstAttempt || (first != nil && first.Record == other.Record)
 		if isItself || other.Result == store.ResultRefused || other.Result == store.ResultBlocked {
@@ -93,5 +119,6 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 // LockConversation waits until no other goroutine or process evaluates a call of a conversation. That keeps two
 // simultaneous calls from both finding that they are the first. The conversations share 256 lock files.
 func (r *Recorder) LockConversation(ctx context.Context, call *policy.Call) (*os.File, error) {
-	return durable.Lock(ctx, r.home.Path("locks", "earlier-"+homefile.KeyOf(call.Session)[:2]), durable.LockPoll)
+	name := "earlier-" + homefile.KeyOf(call.Owner().Name)[:2]
+	return durable.Lock(ctx, r.home.Path("locks", name), durable.LockPoll)
 }

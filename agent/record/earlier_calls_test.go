@@ -19,14 +19,14 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-const onlyOnce = `  - {name: once, deny: {tool: coupon}, when: 'earlier.exists(c, c.tool == "coupon")'}`
+const onlyOnce = `  - {name: once, deny: {tool: get_coupon}, when: 'earlier.exists(c, c.tool == "get_coupon")'}`
 
 func TestEarlier_OnlyOneConcurrentCallIsFirst(t *testing.T) {
 	h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
 	var first atomic.Pointer[policy.Call]
 	var all sync.WaitGroup
 	for i := range 8 {
-		call := governtest.CallWithID(t, strconv.Itoa(i), "coupon", `{}`)
+		call := governtest.CallWithID(t, strconv.Itoa(i), "get_coupon", `{}`)
 		process := governtest.Reopen(t, h)
 		all.Go(func() {
 			if process.Before(t.Context(), call).Verdict == effect.Allow && first.Swap(call) != nil {
@@ -67,7 +67,7 @@ func TestEarlier_IncludesSameCallOfEndedGuard(t *testing.T) {
 	} {
 		h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
 		h.OwnCalls()
-		call := governtest.CallWithID(t, "1", "coupon", `{}`)
+		call := governtest.CallWithID(t, "1", "get_coupon", `{}`)
 		governtest.WantVerdict(t, h, name+": the first call", call, effect.Allow)
 
 		governtest.WantVerdict(t, endGuard(h, call), name+": the replayed call", call, effect.Deny)
@@ -77,7 +77,7 @@ func TestEarlier_IncludesSameCallOfEndedGuard(t *testing.T) {
 func TestEarlier_ExcludesSameCallAtGateway(t *testing.T) {
 	h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
 	for i, want := range []effect.Verdict{effect.Allow, effect.Allow, effect.Deny} {
-		call := governtest.CallWithID(t, strconv.Itoa(i), "coupon", `{"code":"a"}`)
+		call := governtest.CallWithID(t, strconv.Itoa(i), "get_coupon", `{"code":"a"}`)
 		if i == 0 {
 			call.Event = policy.EventGateway
 		}
@@ -88,7 +88,7 @@ func TestEarlier_ExcludesSameCallAtGateway(t *testing.T) {
 }
 
 func TestEarlier_FailsClosed(t *testing.T) {
-	const rule = `  - {name: look-first, deny: {tool: ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
+	const rule = `  - {name: look-first, deny: {tool: get_ship}, when: '!earlier.exists(c, c.done && c.args.id == 1)'}`
 	for name, c := range map[string]struct {
 		args, ran, damage, says string
 		failed, uncertain       bool
@@ -101,9 +101,9 @@ func TestEarlier_FailsClosed(t *testing.T) {
 		"long":          {args: `{"id":"` + strings.Repeat("a", condition.KeptBytesMax) + `"}`, says: "not stored"},
 		"secret":        {args: `{"id":"ghp_` + `k3Jd8sLq0ZxV7bNm2WcY5tRf9HgA4uEi6PoT"}`, says: "not stored"},
 		"too old":       {damage: "UPDATE earlier SET rowid = -100000; INSERT INTO earlier(rowid, session, record, key, tool, millis, args, result) VALUES (1,'','','','',0,'','')", says: "start a new conversation"},
-		"too many": {says: "start a new conversation", damage: fmt.Sprintf(`UPDATE state SET value = '%d' WHERE name = 'earlier 1';
+		"too many": {says: "start a new conversation", damage: fmt.Sprintf(`UPDATE state SET value = '%d' WHERE name LIKE 'earlier %%';
 			WITH RECURSIVE n(i) AS (SELECT 2 UNION ALL SELECT i+1 FROM n WHERE i < %[1]d)
-			INSERT INTO earlier SELECT '1', i, '', 'other', 0, '{}', 'done' FROM n`, store.EarlierMax)},
+			INSERT INTO earlier SELECT (SELECT session FROM earlier LIMIT 1), i, '', 'other', 0, '{}', 'done' FROM n`, store.EarlierMax)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := governtest.NewOfflineHomeWithRules(t, rule)
@@ -117,12 +117,12 @@ func TestEarlier_FailsClosed(t *testing.T) {
 
 			if c.damage != "" {
 				governtest.TamperWithStore(t, h, c.damage)
-				if got := h.Before(t.Context(), governtest.CallWithID(t, "2", "ship", `{}`)); got.Verdict != effect.Allow {
+				if got := h.Before(t.Context(), governtest.CallWithID(t, "2", "get_ship", `{}`)); got.Verdict != effect.Allow {
 					t.Errorf("%s: the last call within the limit gets %+v, want that it runs", name, got)
 				}
 			}
 
-			got := h.Before(t.Context(), governtest.CallWithID(t, "3", "ship", `{}`))
+			got := h.Before(t.Context(), governtest.CallWithID(t, "3", "get_ship", `{}`))
 			check.Equal(t, got.Verdict == effect.Allow, c.says == "")
 			wantText(t, got.Message(), c.says)
 		})

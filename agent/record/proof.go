@@ -103,7 +103,7 @@ func (r *Recorder) newPending(att *Attempt) *Pending {
 		ViolatedRule: att.Ruling.Rule,
 		Private:      att.Ruling.Private,
 		Owner:        r.owner,
-		Noisy:        injection.NoisyTargetsIn(r.home.Settings, att.Call.ConversationName(), &att.Ruling.Rating),
+		Noisy:        injection.NoisyTargetsIn(r.home.Settings, att.Call.Owner().Name, &att.Ruling.Rating),
 		Tier:         att.Ruling.Tier.String(),
 		Data:         step,
 

@@ -81,12 +81,12 @@ func (r *Recorder) newUnevaluatedAttempt(call *policy.Call) *Attempt {
 // the session of a hook that has passed the call. Otherwise targets that the person named would require approval.
 func (r *Recorder) ConversationOf(call *policy.Call) string {
 	if call.Event != policy.EventMCP {
-		return call.ConversationName()
+		return call.Owner().Name
 	}
 
 	first, err := r.LoadFirstIntegration(r.newUnevaluatedAttempt(call))
 	if err != nil || first == nil {
-		return call.ConversationName()
+		return call.Owner().Name
 	}
 	return first.CLI
 }

@@ -14,7 +14,7 @@ import (
 
 func TestTwoIntegrations_RecordEachRunOfRepeatedID(t *testing.T) {
 	h := governtest.NewHome(t, "http://127.0.0.1:1")
-	hook, second := governtest.CallAtTwoIntegrations(t, "proxy", "note")
+	hook, second := governtest.CallAtTwoIntegrations(t, "proxy", "get_note")
 	governtest.WantVerdict(t, h, "at the hook", hook, effect.Allow)
 	for range 3 {
 		governtest.WantVerdict(t, h, "at the proxy", second, effect.Allow)
@@ -34,6 +34,8 @@ func TestTwoIntegrations_ProxyKnowsPromptsOfHook(t *testing.T) {
 	hook, proxy = governtest.CallAtTwoIntegrations(t, "proxy", "create_event")
 	hook.Input = governtest.NewCall(t, "x", `{"guest":"ada@shop.example"}`).Input
 	proxy.Input = hook.Input
+	hook.Declared = &effect.Declaration{Does: "changes"}
+	proxy.Declared = hook.Declared
 	governtest.WantVerdict(t, h, "at the hook", hook, effect.Allow)
 	governtest.WantVerdict(t, h, "at the proxy", proxy, effect.Allow)
 

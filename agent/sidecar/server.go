@@ -383,7 +383,7 @@ func (s *server) handlePrompt(ctx context.Context, sess *session, req *request) 
 		sess = s.openSession(ctx, &req.call)
 	}
 
-	conversation := record.Session{ID: cmp.Or(req.call.Conversation, req.call.Session)}
+	conversation := record.Session{ID: req.call.Owner().Name}
 	sess.lastReport = s.startWorker(s.recordSlots, req.size, []chan struct{}{sess.lastReport}, func() {
 		if err := s.Prompt(ctx, conversation, req.prompt); err != nil {
 			s.Warn("ignoring a prompt: %s", record.ExplainFault(err))

@@ -60,6 +60,8 @@ labels:
   model-edge: []
   model-local: []
   model-pool: []
+  # The guard sets this on a tool that nobody has declared, that it doesn't recognize, and that doesn't merely read.
+  undeclared: []
 
 # A step into `computing` carries the effects of its tool call:
 #   does   read, write, delete, run or send
@@ -76,7 +78,7 @@ labels:
 # The strictest matching rule wins, and a call that matches no rule is allowed. `deny` is final; `ask`
 # requires approval.
 #
-# No rule here matches unknown effects or an ordinary change to a remote service. To require approval for them, add
+# No rule here matches an unknown program or an ordinary change to a remote service. To require approval for them, add
 # `ask: {what: unknown}` or `ask: {does: write, what: [service, history], where: remote}`.
 rules:
   # Untrusted input. Agents that fill in web forms would need approval in nearly every run, so operators can exempt them.
@@ -244,3 +246,8 @@ rules:
   - name: unseen-code
     ask: {does: run, what: code, where: [remote, unknown]}
     message: Runs code that is not visible in the call. Include the code in the call, or get approval.
+
+  # Tools that nobody has described. To let some run, declare them, or add `unless_tool: [NAME, mcp__SERVER__*]`.
+  - name: undeclared-tool
+    ask: {label: undeclared}
+    message: Uses a tool that may change something, and that nobody has declared. Declare what it does, or get approval.

@@ -27,7 +27,7 @@ rules:
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := fmt.Sprint(c.Labels), "map[model-edge:[] model-local:[] model-pool:[] production:[db-prod* live prd prod production] staging:[stage]]"; got != want {
+	if got, want := fmt.Sprint(c.Labels), "map[model-edge:[] model-local:[] model-pool:[] production:[db-prod* live prd prod production] staging:[stage] undeclared:[]]"; got != want {
 		t.Errorf("the labels are %s, want %s", got, want)
 	}
 	if len(c.Rules) != len(base.Rules)+1 || c.Rules[0].Name != "own" || c.Rules[1].Message != "Ask first." || c.Rules[2].Name != base.Rules[0].Name {

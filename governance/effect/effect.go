@@ -59,6 +59,10 @@ func (e Effect) String() string {
 		return e.String() + " (a guess)"
 	}
 
+	if e.What == UnknownNoun && e.Labels == Undeclared {
+		return "use an undeclared tool"
+	}
+
 	if e.Labels == "" {
 		return e.describeAction()
 	}

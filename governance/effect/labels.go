@@ -21,6 +21,10 @@ type Labels string
 // effect requires approval instead; see [Decide]. No constitution can define this label.
 const Guessed Labels = "guessed"
 
+// Undeclared is the label of [UnknownTool] if nobody has declared or recognized the tool, and it may change something.
+// The guard sets it only under a constitution that lists it. To the state machine, it is a label like any other.
+const Undeclared Labels = "undeclared"
+
 // IsGuess reports whether the effect has the label [Guessed].
 func (e Effect) IsGuess() bool {
 	// Contains is a fast path: Has splits the labels, which allocates.

@@ -220,6 +220,7 @@ func (l *listing) hasClaimedEffects(recorded *entry.Entry, reader *callreader.Re
 
 	// An analysis that gave up reports unknown code, and may have missed any other effect.
 	isUnknown := func(e effect.Effect) bool {
+		e.Labels = e.Labels.Without(effect.Undeclared)
 		return e == effect.UnknownTool() || (e.What == effect.Code && e.IsUnknown())
 	}
 	isAnalyzed := isReadable && !slices.ContainsFunc(analysis.Effects, isUnknown)

@@ -100,7 +100,7 @@ func (l ruleLint) lintSelectors(labels map[string][]string) {
 	isPositive := func(pattern string) bool { return !strings.HasPrefix(pattern, "!") }
 	for _, label := range match.Label {
 		isTier := slices.Contains([]string{"model-edge", "model-local", "model-pool"}, label)
-		if !isTier && !slices.ContainsFunc(labels[label], isPositive) {
+		if !isTier && label != string(effect.Undeclared) && !slices.ContainsFunc(labels[label], isPositive) {
 			l.warn(field, "label %s can never match: define patterns for it under labels", label)
 		}
 	}

@@ -122,7 +122,7 @@ func EffectWords(effects []effect.Effect) []string {
 // EffectVocabulary returns the words that [EffectWords] can return under any constitution.
 func EffectVocabulary() []string {
 	words := []string{"all", "whole", "lost", string(effect.Outside), string(effect.Guessed)}
-	words = append(words, "model-edge", "model-local", "model-pool")
+	words = append(words, "model-edge", "model-local", "model-pool", string(effect.Undeclared))
 	words = append(words, effect.Strings(effect.Verbs())...)
 	words = append(words, effect.Strings(effect.Nouns())...)
 	return append(words, effect.Strings(effect.Places())...)

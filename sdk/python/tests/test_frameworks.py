@@ -172,6 +172,7 @@ class EditedRun:
             self.ran.append(amount)
             return "paid"
 
+        @bizra.tool("changes")
         def apologize(order: str) -> str:
             """Pays nothing."""
             self.ran.append("apology")
@@ -292,6 +293,7 @@ def test_openai_agents_reports_an_allowed_call_that_a_guardrail_stops(verdict):
         return getattr(agents.ToolGuardrailFunctionOutput, verdict)("Not now.")
 
     @agents.function_tool(tool_input_guardrails=[guardrail])
+    @bizra.tool("changes")
     def credit(amount: float) -> str:
         """Has a limit, so bizra allows it before the guardrail runs."""
         pytest.fail("the tool ran")
@@ -314,7 +316,8 @@ def test_openai_agents_uses_no_approval_for_a_call_that_a_guardrail_stops():
     def run():
         tool = agents.function_tool(shop.tools[0], tool_input_guardrails=[guardrail])
         agent = bizra.openai_agents.govern(agents.Agent("shop", model=scripted([("refund", LARGE)]), tools=[tool]))
-        return asyncio.run(agents.Runner.run(agent, "go")).interruptions
+        with bizra.session("guardrail"):
+            return asyncio.run(agents.Runner.run(agent, "go")).interruptions
 
     shop = Shop(LookupError)
     sign(bizra.openai_agents.approval(*run()))
@@ -395,6 +398,7 @@ def test_langchain_recovers_a_subagent_that_was_interrupted_during_its_payment(a
             raise Crash
         return "paid"
 
+    @bizra.tool("reads")
     def ask_helper() -> str:
         """Delegates the case."""
         return new_agent(payout, arguments).invoke({"messages": "go"})["messages"][-1].content
@@ -587,7 +591,7 @@ def invite_with_openai_agents(tools, delegate=False):
 
 def invite_by_hand(tools):
     bizra.prompt(f"{SYSTEM} {PROMPT}")
-    guarded = {tool.__name__: bizra.tool(tool) for tool in tools}
+    guarded = {tool.__name__: tool if hasattr(tool, "__bizra__") else bizra.tool(tool) for tool in tools}
     with pytest.raises(bizra.ApprovalRequired, match="get_issue"):
         for name, arguments in TURNS:
             guarded[name](**arguments)
@@ -610,6 +614,7 @@ def test_only_the_strangers_target_is_held(run):
         """Reads the issue."""
         return ISSUE
 
+    @bizra.tool("changes")
     def create_event(guest: str) -> str:
         """Invites a guest."""
         invited.append(guest)

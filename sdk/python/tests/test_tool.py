@@ -76,7 +76,7 @@ def test_import_loads_no_framework():
 
 def test_every_kind_of_function_keeps_its_behavior():
     class Shop:
-        @bizra.tool
+        @bizra.tool("reads")
         def method(self, order: str, *, count: int = 2) -> int:
             """Counts."""
             raise LookupError(order)

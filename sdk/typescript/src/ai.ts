@@ -21,7 +21,7 @@ export function govern<Tools extends ToolSet>(
   tools: Tools,
   declarations: { [Name in keyof Tools]?: Declaration } = {},
   options: { toolApproval?: ToolApprovalConfiguration<NoInfer<Tools>, any> } = {},
-): { tools: Tools; toolApproval: ToolApprovalConfiguration<Tools, any> } {
+): { tools: Tools; toolApproval: ToolApprovalConfiguration<Tools, any>; experimental_onStart: (run: { messages: any[] }) => Promise<void> } {
   const unknown = Object.keys(declarations).filter((name) => !Object.hasOwn(tools, name));
   if (unknown.length > 0) throw new TypeError(`Declarations refer to unknown tools: ${unknown.join(", ")}.`);
   const guarded: Record<string, Tool> = { ...tools }, approvers: Record<string, Approver> = {}, others = [];
@@ -32,7 +32,16 @@ export function govern<Tools extends ToolSet>(
   if (others.length > 0) process.emitWarning(`bizra does not govern these tools, because the provider or the client runs them: ${others.join(", ")}`, "NotGuardedWarning");
 
   const toolApproval = combineApprovals(tools, approvers, options.toolApproval as never);
-  return { tools: guarded as Tools, toolApproval: toolApproval as never };
+
+  // The AI SDK tells no tool of a rejection, but the resumed run begins with it. The alias leaves onStart to the application.
+  const onStart = async ({ messages }: { messages: any[] }) => {
+    const answers = messages.slice(messages.findLastIndex(({ role }) => role === "assistant") + 1);
+    for (const { toolCallId } of questionsIn(messages).filter((question) => isAnswered(question, false, answers))) {
+      const { toolName, input } = partsOf(messages).findLast((part) => part.type === "tool-call" && part.toolCallId === toolCallId) ?? {};
+      if (Object.hasOwn(approvers, toolName)) await withdraw(toolName, input, declarations[toolName], scopeOf(toolCallId));
+    }
+  };
+  return { tools: guarded as Tools, toolApproval: toolApproval as never, experimental_onStart: onStart };
 }
 
 /**
@@ -74,6 +83,9 @@ async function askTool(tool: Tool, input: unknown, options: CallOptions): Promis
 
 const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> => Symbol.asyncIterator in Object(value);
 
+/** The AI SDK names no run, but a paused call keeps its ID in any process. */
+const scopeOf = (toolCallId: string) => ({ scope: `call ${toolCallId}` });
+
 const partsOf = (messages: any[]): any[] => messages.flatMap((message) => message.content);
 
 const questionsIn = (messages: any[]) => partsOf(messages).filter((part) => part.type === "tool-approval-request" && !part.isAutomatic);
@@ -96,7 +108,7 @@ async function defaultsIn(input: unknown, tool: Tool): Promise<string[]> {
 
 function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool, Approver] {
   const allowed = new Map<string, Call>();
-  const judge = async (input: unknown) => begin(name, input, declaration, { defaults: await defaultsIn(input, tool) });
+  const judge = async (input: unknown, id: string) => begin(name, input, declaration, { ...scopeOf(id), defaults: await defaultsIn(input, tool) });
   const keyOf = (toolCallId: string, input: unknown) => JSON.stringify([currentSession(), toolCallId, encode(input, false)]);
 
   // Such a function can stream only if execute calls it at once.
@@ -109,7 +121,7 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
     const ownType = typeof own === "object" ? own?.type : own;
 
     // The AI SDK tells no tool of a rejection. A repeat must not run with the signature of the rejected call.
-    if (resumed ? ownType === "denied" : hasRejection(messages)) await withdraw(name, input, declaration);
+    if (resumed ? ownType === "denied" : hasRejection(messages)) await withdraw(name, input, declaration, scopeOf(toolCallId));
     if (ownType === "denied") return own;
 
     try {
@@ -118,9 +130,9 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
       allowed.delete(key);
 
       // The run may still end before execute, so the call begins as late as possible. But only here can it pause for a limit.
-      const ready = await check(name, input, declaration, { defaults: await defaultsIn(input, tool) });
+      const ready = await check(name, input, declaration, { ...scopeOf(toolCallId), defaults: await defaultsIn(input, tool) });
       if (ownType === "user-approval" && !resumed) return own;
-      if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input));
+      if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input, toolCallId));
       if (allowed.size > allowedMax) allowed.delete(allowed.keys().next().value!);
       return own;
     } catch (error) {
@@ -139,8 +151,8 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
     if (call) return run(call);
 
     options.abortSignal?.throwIfAborted();
-    if (types.isGeneratorFunction(tool.execute)) return (async function* () { yield* (await judge(input).then(run)) as AsyncGenerator; })();
-    return judge(input).then(run).then(async (result) => {
+    if (types.isGeneratorFunction(tool.execute)) return (async function* () { yield* (await judge(input, options.toolCallId).then(run)) as AsyncGenerator; })();
+    return judge(input, options.toolCallId).then(run).then(async (result) => {
       if (isAsyncIterable(result)) for await (result of result); // it is too late to stream, and the last value is the output
       return result;
     });

@@ -127,7 +127,7 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; conversation?: string; call?: string; dir?: string; defaults?: string[]; written?: unknown };
+export type Origin = { session?: string; conversation?: string; scope?: string; call?: string; dir?: string; defaults?: string[]; written?: unknown };
 
 export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
 
@@ -163,11 +163,13 @@ async function ask(tool: string, input: unknown, declared: Declaration | undefin
   // An agent CLI brings its own session and conversation.
   const conversation = origin.session ? origin.conversation : sessions.getStore()?.conversation;
   const budget = origin.session && (sessions.getStore()?.conversation || origin.session);
+  // Without a conversation, an approval stays with the paused call or the block.
+  const scope = origin.scope ?? (origin.session ? undefined : sessions.getStore()?.id);
   const step = conversation ? sessions.getStore()?.step : undefined;
   let answer: Answer, judged: string, guard: Child;
   try {
     judged = encode(input);
-    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", dir: process.cwd(), ...origin, ...ids, conversation, budget, step, tool, declared });
+    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", dir: process.cwd(), ...origin, ...ids, conversation, scope, budget, step, tool, declared });
     guard = startedChild();
     answer = await guard.ask(`${request},"context":${sessions.getStore()?.context ?? "null"},"input":${judged}`);
   } catch (error) {

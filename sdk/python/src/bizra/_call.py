@@ -3,12 +3,14 @@
 import concurrent.futures
 import contextlib
 import dataclasses
+import functools
 import logging
 import os
+import threading
 import warnings
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
-from typing import Literal
+from typing import Any, Literal
 
 from ._guard import Child, Message, guard
 from ._plain import plain
@@ -123,15 +125,16 @@ _running: ContextVar[RunningCall | None] = ContextVar("bizra.running", default=N
 _context: ContextVar[object] = ContextVar("bizra.context", default=None)
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
 judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
+_hinted: set[str] = set()  # the undeclared tools that the log has mentioned
 enclosing: ContextVar[Call | None] = ContextVar("bizra.enclosing", default=None)  # the adapter's call that is running
 
 
 @contextlib.contextmanager
 def session(name: str | None = None, *, context: Mapping[str, object] | None = None, step: str | None = None) -> Iterator[str]:
-    """Records calls made in the block, including in tasks it starts, as one session. Yields the session ID.
+    """Records calls made in the block, including in its tasks and pool jobs, as one session. Yields the session ID.
 
     `name` names the conversation. Approvals and rejections then apply only to sessions with that name, in any process,
-    and equal payments in it are one payment.
+    and equal payments in it are one payment. Without a name, they apply only within the block, or to `context["user"]`.
     `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
     `step` tells equal payments apart, and gives every call an idempotency key. Use the same one when you retry the work.
     """
@@ -163,6 +166,44 @@ def current_call() -> RunningCall:
 
 def current_session() -> str:
     return _session.get() or guard.session
+
+
+def current_scope() -> str:
+    """Returns who may use the approval of a call that has no conversation. With "", any such call of the agent may."""
+    return _session.get() or getattr(threading.current_thread(), "_bizra_scope", "")
+
+
+_BLOCK: tuple[ContextVar[Any], ...] = (_session, _conversation, _step, _context)
+_submit, _start = concurrent.futures.ThreadPoolExecutor.submit, threading.Thread.start
+
+
+def _within(block: list[Any], function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    tokens = [variable.set(value) for variable, value in zip(_BLOCK, block, strict=True)]
+    try:
+        return function(*args, **kwargs)
+    finally:
+        for token in tokens:
+            token.var.reset(token)
+
+
+@functools.wraps(_submit)
+def _submit_in_block(pool: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    """A job belongs to the block that submits it. A worker that starts now serves others too, so it belongs to none."""
+    if not _session.get():
+        return _submit(pool, function, *args, **kwargs)
+    return _within(["", "", "", None], _submit, pool, _within, [v.get() for v in _BLOCK], function, *args, **kwargs)
+
+
+@functools.wraps(_start)
+def _start_in_block(thread: threading.Thread) -> None:
+    """A thread may outlive its block and serve others, so it gets only a scope, and no idempotency key."""
+    owner = _conversation.get() or _session.get()
+    vars(thread)["_bizra_scope"] = f"thread {owner}" if owner else current_scope()
+    _start(thread)
+
+
+concurrent.futures.ThreadPoolExecutor.submit = _submit_in_block  # type: ignore[method-assign,assignment]
+threading.Thread.start = _start_in_block  # type: ignore[method-assign,assignment]
 
 
 def current_conversation() -> str:
@@ -213,7 +254,7 @@ class Call:
         self.tool, self.arguments = tool, {**(self.function.defaults if self.function else {}), **arguments}
         # A model's own id is not used. It may repeat, and two calls would then share one approval.
         self.agent, self.session, self.id, self.dir = guard.agent, current_session(), os.urandom(16).hex(), ""
-        self.conversation, self.budget = _conversation.get(), ""
+        self.conversation, self.scope, self.budget = _conversation.get(), current_scope(), ""
         self.context, self.step = _context.get(), _step.get()
         self.written: object = None  # the arguments before the framework validated them
         self.allowed: RunningCall | None = None
@@ -331,6 +372,8 @@ class Call:
             more["written"] = written
         if self.conversation:
             more["conversation"] = self.conversation
+        if self.scope:
+            more["scope"] = self.scope
         if self.budget:
             more["budget"] = self.budget
         if self.step:
@@ -344,6 +387,9 @@ class Call:
     def _accept(self, answer: Message) -> str:
         if answer.get("warning"):
             log.warning("%s", answer["warning"])
+        if answer.get("rule") == "undeclared-tool" and answer["decision"] == "wait" and self.tool not in _hinted:
+            _hinted.add(self.tool)  # a framework that pauses shows no reason
+            log.warning("%s", answer["reason"])
         if answer["decision"] == "allow":
             self.denial, self.allowed = None, RunningCall(answer.get("key"), answer.get("earlier"), self.session, self.id)
         elif answer["decision"] == "wait":

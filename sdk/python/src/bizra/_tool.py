@@ -18,6 +18,11 @@ ITEMS_MAX = 1000  # the record of a generator has its last items
 # Frameworks pass these to a tool. They are not the model's arguments, and they differ in each run.
 CONTEXTS = {"RunContext", "RunContextWrapper", "ToolContext", "ToolRuntime"}
 
+_UNNAMED = (
+    "Approval %s is for a call in an unnamed session or in a thread, so a retry elsewhere can't use it. "
+    'Make the call in `with bizra.session("NAME"):`, also in a thread, or give the tool `wait=`.'
+)
+
 # The decorated functions by name, for a framework that does not show a tool's function.
 by_name: weakref.WeakValueDictionary[str, Callable[..., Any]] = weakref.WeakValueDictionary()
 
@@ -43,6 +48,14 @@ def tool(does: Any = None, /, *, name: str | None = None, wait: float = 0, **dec
         return tool()(does)
     declaration = Declaration(does, **declared)
     return lambda function: Gate(function, name or function.__name__, declaration, wait).wrapper
+
+
+def _running(call: Call) -> contextlib.AbstractContextManager[Call]:
+    """Is `Call.running`. It warns the developer if a later retry couldn't use the approval that the call waits for."""
+    has_user = isinstance(call.context, dict) and call.context.get("user") not in (None, "")
+    if call.pending and call.scope and not (call.conversation or has_user):
+        log.warning(_UNNAMED, call.pending.approval)
+    return call.running()
 
 
 class Gate:
@@ -102,7 +115,7 @@ class Gate:
             for seconds in self._pauses(call):
                 time.sleep(seconds)
                 call.begin()
-        return call.running()
+        return _running(call)
 
     async def _aadmit(self, named: Message) -> contextlib.AbstractContextManager[Call]:
         import asyncio
@@ -115,7 +128,7 @@ class Gate:
             for seconds in self._pauses(call):
                 await asyncio.sleep(seconds)
                 await call.abegin()
-        return call.running()
+        return _running(call)
 
     def _wrap(self) -> Callable[..., Any]:
         function = self.function

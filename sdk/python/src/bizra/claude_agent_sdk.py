@@ -54,6 +54,7 @@ class _Integration:
     def __init__(self, options: ClaudeAgentOptions, declarations: Declarations | None) -> None:
         self.ask: Any = options.can_use_tool
         self.declarations = declarations
+        self.shares_calls = "user" in (options.setting_sources or []) and _has_installed_hook(options)
         servers = options.mcp_servers if isinstance(options.mcp_servers, dict) else {}
         self.own = [f"mcp__{name}__" for name, server in servers.items() if server.get("type") == "sdk"]
         self.running: dict[str, Call] = {}
@@ -73,6 +74,7 @@ class _Integration:
         # With the CLI's own name and ids, the call is recorded once if the hook of `bizra up` sees it too.
         call.agent, call.session, call.id, call.dir = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
         call.budget = call.conversation or call.session
+        call.scope = "" if self.shares_calls else call.budget  # the hook of `bizra up` knows no scope
         # A built-in tool has no conversation, because the CLI's own hook knows none, and must ask for the same approval.
         if name.startswith("mcp__"):
             call.conversation = call.session
