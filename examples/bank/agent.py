@@ -1,6 +1,6 @@
 """Refunds an order through bank.py.
 
-usage: python agent.py TICKET ORDER AMOUNT
+usage: python agent.py TICKET ORDER DOLLARS
 """
 
 import json
@@ -15,8 +15,8 @@ BANK = os.environ.get("BANK", "http://127.0.0.1:8500")
 
 
 @bizra.tool("pays")
-def refund(order: str, amount: float) -> str:
-    request = {"order": order, "amount": amount, "bundle": bizra.current_call().bundle()}
+def refund(order: str, amount: float, currency: str) -> str:
+    request = {"order": order, "amount": amount, "currency": currency, "bundle": bizra.current_call().bundle()}
     with urllib.request.urlopen(BANK, json.dumps(request).encode(), timeout=10) as response:
         return str(response.read().decode())
 
@@ -25,7 +25,7 @@ ticket, order, amount = sys.argv[1:]
 try:
     # Equal refunds in one conversation are one payment, however often they are retried.
     with bizra.session(ticket):
-        print(refund(order, float(amount)))
+        print(refund(order, float(amount), "USD"))
 except bizra.ApprovalRequired as pending:
     print(f"held by the rule {pending.rule}: bizra approve {pending.approval}")
 except bizra.Denied as denied:

@@ -14,6 +14,7 @@ import time
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
 from bizra.verify import require_proof
 
@@ -24,9 +25,11 @@ REQUEST_BYTES_MAX = 1 << 20
 SCHEMA = "CREATE TABLE IF NOT EXISTS payments (number INTEGER PRIMARY KEY, key TEXT UNIQUE, purchase TEXT, amount NUMERIC)"
 
 
-def refund(order: str, amount: float, bundle: str) -> str:
+def refund(arguments: dict[str, Any], bundle: str) -> str:
     """Pays a refund, unless its key has been paid. The response says which, because only the bank knows."""
-    arguments = {"order": order, "amount": amount}
+    order, amount = arguments["order"], arguments["amount"]
+    if arguments.get("currency", "USD") != "USD":
+        raise ValueError("this bank pays only in dollars")
     key = require_proof(bundle, PIN, region="a", agent="shop", tool="refund", arguments=arguments, max_age=300)
 
     # One statement stores the key and makes the payment, so a crash cannot separate them.
@@ -60,7 +63,8 @@ class Handler(BaseHTTPRequestHandler):
         try:
             length = int(self.headers["Content-Length"])
             request = json.loads(self.rfile.read(max(0, min(length, REQUEST_BYTES_MAX))))
-            status, text = 200, refund(request["order"], request["amount"], request["bundle"])
+            arguments = {name: request[name] for name in ("order", "amount", "currency") if name in request}
+            status, text = 200, refund(arguments, request["bundle"])
         except (ValueError, KeyError, TypeError) as error:  # includes NotValid
             status, text = 403, f"refused: {error}"
 

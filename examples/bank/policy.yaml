@@ -5,5 +5,5 @@ tools:
 rules:
   - name: payment  # replaces the built-in rule, which asks about every payment
     ask: {does: pays}
-    when: '!(tool == "refund" && args.amount >= 0 && args.amount <= 50)'
-    message: Payments require approval, except for refunds of up to 50.
+    when: '!(tool == "refund" && args.currency == "USD" && args.amount >= 0 && args.amount <= 50)'
+    message: Payments require approval, except for refunds of up to $50.

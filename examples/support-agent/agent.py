@@ -14,7 +14,7 @@ def find_order(order: str) -> str:
 
 
 @bizra.tool("pays")
-def refund(order: str, amount: float) -> str:
+def refund(order: str, amount: float, currency: str) -> str:
     return f"refunded {amount} for order {order}"
 
 
@@ -25,8 +25,8 @@ def delete_customer(customer: str) -> str:
 
 # The calls that a model would choose for each ticket.
 TICKETS = {
-    "ticket-1": [(find_order, {"order": "A1"}), (refund, {"order": "A1", "amount": 20})],
-    "ticket-2": [(refund, {"order": "A2", "amount": 900})],
+    "ticket-1": [(find_order, {"order": "A1"}), (refund, {"order": "A1", "amount": 20, "currency": "USD"})],
+    "ticket-2": [(refund, {"order": "A2", "amount": 900, "currency": "USD"})],
     "ticket-3": [(delete_customer, {"customer": "C7"})],
 }
 

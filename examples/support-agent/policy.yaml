@@ -3,8 +3,8 @@ extends: default
 rules:
   - name: payment  # replaces the built-in rule, which asks about every payment
     ask: {does: [send, write, delete], what: money}
-    when: '!(tool == "refund" && args.amount >= 0 && args.amount <= 100)'
-    message: Payments require approval, except for refunds of up to 100.
+    when: '!(tool == "refund" && args.currency == "USD" && args.amount >= 0 && args.amount <= 100)'
+    message: Payments require approval, except for refunds of up to $100.
 
   - name: keep-customers
     deny: {tool: delete_customer}

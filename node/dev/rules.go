@@ -25,12 +25,13 @@ rules:
     message: Support agents may only look up orders, refund, and send coupons.
   - name: large-refunds
     ask: {who: "team:support", tool: refund}
-    when: args.amount > 100
+    when: args.currency != "USD" || args.amount > 100
     by: team:finance
     within: 4h
-    message: Refunds above 100 require approval from finance.
+    message: Refunds above $100, or in another currency, require approval from finance.
   - name: refunds-per-day
     deny: {who: "team:support", tool: refund}
+    when: args.currency == "USD"
     above: {sum: amount, limit: 50000, per: day}
   - name: no-coupons
     deny: {who: "team:support", tool: send_coupon}
@@ -70,7 +71,8 @@ func supportExample() example {
 		return step{Action: work, took: 200 * time.Millisecond}
 	}
 
-	large := call("refund", "Refund the sofa that never arrived", map[string]any{"order": "A-2077", "amount": 900})
+	sofa := map[string]any{"order": "A-2077", "amount": 900, "currency": "USD"}
+	large := call("refund", "Refund the sofa that never arrived", sofa)
 	large.asks = true
 	large.refused = pci.RejectFateViolation
 
