@@ -7,9 +7,12 @@ import (
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // SentInput says in which form the region receives the input of a request. The zero value is a private input.
@@ -45,6 +48,18 @@ func (req *Request) Bind(data *outbox.StepData) {
 	data.Attachments = data.Find(data.Meta.Conversation, data.Meta.Key)
 	data.Input = data.AttachSalted(client.DeriveSalt(req.seed, parseOrNull(input).Canonical()))
 	data.Directories = data.AttachSalted(client.DeriveSalt(req.seed, req.Sent.Directories))
+}
+
+// BindRandomKey puts a new link key into the first step of an attempt. No other call has that key, so the region need
+// not see the step before the call runs.
+func (m *Manager) BindRandomKey(att *record.Attempt) {
+	request := m.NewRequest(att)
+	request.Key = wire.LinkKeyPrefix + store.NewID()
+	request.Input = att.Call.KeyedInput()
+	m.Identify(request)
+
+	request.Bind(&att.Pending.Data)
+	att.Pending.Payment.Key = request.Key
 }
 
 // BoundFields returns the fields of the call that an approval is bound to ([attachment.BoundFields]), and the working

@@ -41,17 +41,20 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		Input:        att.Call.Input,
 		Text:         att.Call.Input.AppendCanonical(nil),
 		Effects:      att.Ruling.Effects,
+		Repeat:       att.Ruling.KeylessRepeat != nil,
 		Disclosed:    m.settings.IsStandalone() || att.Ruling.ApproverTeam() != "",
 	}
 	// If the region remembers the idempotency key, the request covers that key and the input in its keyed form.
 	if repeat := att.Ruling.Repeat; repeat != nil {
-		request.Key = att.Call.Key
+		request.Key = att.RegionKey()
 		request.Input = att.Call.KeyedInput()
 		request.Text = request.Input.AppendCanonical(nil)
 		request.Disclosed = request.Disclosed || repeat.ApproverTeam() != ""
 	}
 	if sent := &att.Ruling.Sent; sent.Input != "" {
 		request.Sent = SentInput{Attached: true, Masked: sent.Masked, Directories: sent.Directories}
+		// An approver can decide by the input alone, but only the request's text marks a repeat.
+		request.Disclosed = request.Disclosed || request.Repeat
 	}
 	if len(att.Call.Context.Fields()) > 0 {
 		request.Context = att.Call.Context.AppendCanonical(nil)

@@ -56,6 +56,7 @@ type Request struct {
 	Effects      []effect.Effect `json:"effects"`
 	Disclosed    bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
 	Key          string          `json:"key,omitempty"`       // the idempotency key, if the region remembers it
+	Repeat       bool            `json:"repeat,omitempty"`    // see [wire.RequestText.Repeat]
 
 	At        string    `json:"at"`         // time of the first attempt
 	ExpiresAt time.Time `json:"expires_at"` // when the local copy is deleted
@@ -146,6 +147,7 @@ func (m *Manager) Identify(req *Request) {
 		Dir:     secret.Mask(req.Dir),
 		Context: policy.MaskContext(req.Context, req.Effects),
 		Args:    policy.MaskArguments(req.signedArguments(), req.Effects),
+		Repeat:  req.Repeat,
 	}
 	req.shown = attachment.Attachment{Salt: fingerprint, Text: string(homefile.Encode(shown))}
 

@@ -85,7 +85,10 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 		Entry:       *proof.Index,
 		Digest:      proof.Digest,
 		Earlier:     proof.Earlier,
-		Attachments: step.Find(step.Input, step.Meta.Key),
+		Attachments: step.Find(step.Input),
+	}
+	if q.att.Call.Key != "" { // and not a link key
+		q.att.Ticket.Attachments = append(q.att.Ticket.Attachments, step.Find(step.Meta.Key)...)
 	}
 	q.att.Line.Proofs = []store.Proof{proof}
 	q.att.Line.Approval = approvalID

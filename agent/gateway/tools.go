@@ -17,9 +17,19 @@ import (
 func (x *exchange) conversation() string { return x.r.Header.Get(HeaderSession) }
 
 // sessionName returns the name that the client has given to its session, or "".
-func (x *exchange) sessionName() string {
+func (x *exchange) sessionName() string { return cmp.Or(x.conversation(), x.cliSession()) }
+
+func (x *exchange) cliSession() string {
 	get := x.r.Header.Get
-	return cmp.Or(x.conversation(), get("X-Claude-Code-Session-Id"), get("Session-Id"), get("Session_id"))
+	return cmp.Or(get("X-Claude-Code-Session-Id"), get("Session-Id"), get("Session_id"))
+}
+
+// endUser returns [policy.Call.User]. An agent CLI puts its session there, but its approvals must survive a restart.
+func (x *exchange) endUser() string {
+	if x.cliSession() != "" {
+		return ""
+	}
+	return x.request.EndUser()
 }
 
 // toolCall returns what the governor knows about a call before its tool. The legacy function_call has no id.
@@ -91,6 +101,7 @@ func (g *gateway) newEvaluator(x *exchange) dialect.Evaluator {
 
 			c := x.toolCall(made.ID)
 			input, err := policy.ParseInput(made.Arguments)
+			c.User = x.endUser()
 			c.Tool = made.Name
 			c.Input = input
 			g.ignoreEchoes(x, &c)

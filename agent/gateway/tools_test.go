@@ -166,3 +166,30 @@ func TestToolCalls_NamedSessionHasBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestToolCalls_RequestApprovalForEachEndUser(t *testing.T) {
+	t.Parallel() // each held call waits for the unreachable region
+	const call = `{"type":"message","content":[{"type":"tool_use","id":"c","name":"delete_account","input":{}}]}`
+	for name, c := range map[string]struct {
+		field    string
+		header   []string
+		requests int
+	}{
+		"user":              {field: `"user":%q`, requests: 2},
+		"safety identifier": {field: `"user":"app","safety_identifier":%q`, requests: 2},
+		"metadata":          {field: `"metadata":{"user_id":%q}`, requests: 2},
+		"agent CLI":         {`"metadata":{"user_id":%q}`, []string{"X-Claude-Code-Session-Id", "s"}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, call))
+			for _, user := range []string{"alice", "bob"} {
+				body := `{"model":"m","messages":[],` + fmt.Sprintf(c.field, user) + `}`
+				h.expectStatus(http.StatusOK, pathMessages, body, c.header...)
+			}
+			if got := len(approval.NewManager(h.home).PendingCalls()); got != c.requests {
+				t.Errorf("two users have %d requests, want %d", got, c.requests)
+			}
+		})
+	}
+}

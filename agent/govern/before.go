@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/guard/origin"
 )
 
@@ -45,11 +44,11 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	call = pipe.evaluator.Declare(&callCopy)
 	// Without the lock, two concurrent calls could both find that they are the first of their conversation.
 	if pipe.evaluator.ReadsEarlier(call.Tool) {
-		lock, err := pipe.recorder.LockConversation(ctx, call)
+		unlock, err := pipe.recorder.LockEarlierCalls(ctx, call)
 		if err != nil {
 			return pipe.handleFault(ctx, pipe.newAttempt(call, began), err)
 		}
-		defer lock.Close()
+		defer unlock()
 	}
 
 	att := pipe.newAttempt(call, began)
@@ -58,14 +57,14 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	}
 
 	// Likewise, two equal payments could both find that they are the first.
-	if effect.MovesMoney(att.Ruling.Effects) {
+	if effect.MovesMoney(att.Ruling.Effects) && !call.IsRepeatable() {
 		lock, err := pipe.recorder.LockPayment(ctx, call)
 		if err != nil {
 			return pipe.handleFault(ctx, att, err)
 		}
 		defer lock.Close()
 
-		if !att.Ruling.MayRepeat && pipe.recorder.MayRepeatPayment(call) {
+		if att.Ruling.KeylessRepeat == nil && pipe.recorder.FindRepeat(call) != nil {
 			att = pipe.newAttempt(call, began)
 		}
 	}
@@ -85,9 +84,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	decision := pipe.decideAttempt(ctx, att)
 	if decision.Verdict != effect.Deny {
 		g.analyses.add(call, att.Ruling)
-		if call.Owner().IsNamed || call.Step != "" { // see [pipeline.linkScopedPayment]
-			decision.Key = call.Key
-		}
+		decision.Key = call.Key
 		decision.Ticket = att.Ticket
 	}
 
@@ -109,7 +106,7 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 
 	// Equal payments in one conversation are one payment, and so are the calls of an idempotent tool. Any other call
 	// may be repeated on purpose, so it has a key only if the application names a step.
-	keepsKey := effect.MovesMoney(ruled.Effects) || (call.Declared != nil && call.Declared.IdempotentMillis > 0)
+	keepsKey := effect.MovesMoney(ruled.Effects) || call.IsIdempotent()
 	if call.Step == "" && !keepsKey {
 		call.Key = ""
 		line.Key = ""
@@ -122,7 +119,7 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 		}
 	}
 
-	p.linkScopedPayment(call, ruled)
+	linkHeldPayment(call, ruled)
 
 	att := p.recorder.NewAttempt(call, ruled, line, began)
 	needsReceipt := p.needsReceipt(att)
@@ -131,26 +128,8 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 	}
 	att.WriteAhead = needsReceipt || (p.home.IsDisposable() && ruled.MayChange(call)) || p.dependsOnTime(ruled)
 	att.DigestInput()
+	p.linkAllowedPayment(att, facts.Who)
 	return att
-}
-
-// linkScopedPayment lets the region recognize equal payments that require approval in different scopes. Their call IDs
-// differ, so an approver would otherwise sign each as the first. The tool never gets this key, because the payments may
-// be those of two customers.
-func (p *pipeline) linkScopedPayment(call *policy.Call, ruled *policy.Ruling) {
-	owner := call.Owner()
-	if owner.IsNamed || owner.Approvals == "" || call.Step != "" {
-		return
-	}
-
-	call.Key = ""
-	switch {
-	case ruled.Verdict != effect.Ask || ruled.Rule == fate.RepeatRuleName || !effect.MovesMoney(ruled.Effects):
-	case call.Declared != nil && call.Declared.IdempotentMillis > 0: // the region would take it for a retry
-		call.Scope = ""
-	default:
-		call.Key = call.ContentDigest("")
-	}
 }
 
 // earlierAlarm marks an attempt as one with an untrusted target.
@@ -196,7 +175,7 @@ func (p *pipeline) withOppositeOrigin(att *record.Attempt) *record.Attempt {
 // needsReceipt reports whether a call has an idempotency key and may change something, so that it may run only with the
 // region's receipt.
 func (p *pipeline) needsReceipt(att *record.Attempt) bool {
-	if att.Call.Key == "" || p.home.IsLocal() || !att.Ruling.MayChange(att.Call) {
+	if att.RegionKey() == "" || p.home.IsLocal() || !att.Ruling.MayChange(att.Call) {
 		return false
 	}
 

@@ -118,7 +118,7 @@ func (p *pipeline) factsOf(call *policy.Call) *policy.Facts {
 		Now:          time.Now(),
 		Earlier:      sync.OnceValues(func() ([]condition.EarlierCall, error) { return p.recorder.EarlierCalls(call) }),
 		IsFalseAlarm: p.gate.FalseAlarmsOf(call),
-		MayRepeat:    func() bool { return p.recorder.MayRepeatPayment(call) },
+		FindRepeat:   func() *policy.Repeat { return p.recorder.FindRepeat(call) },
 		Rate: func(targets []origin.Target) (origin.Rating, error) {
 			return p.tracker.Rate(p.recorder.ConversationOf(call), targets)
 		},

@@ -49,7 +49,10 @@ type Call struct {
 	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
 	Conversation string
 
-	// Scope keeps the approvals of a call without a conversation to one block, run or paused call; see [Call.Owner].
+	// User is the end user that a model request names. The member "user" of Context replaces it; see [Call.Owner].
+	User string
+
+	// Scope keeps the approvals of a call without a conversation or a user to one block or run.
 	Scope string
 
 	// Budget replaces Conversation as the name of the call's budget, without binding approvals; see [Owner.Budget].
@@ -148,7 +151,13 @@ func (c *Call) KeyFor(agent string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// ContentDigest returns a digest that is equal for an agent's calls if their keys would be in one conversation and step.
+// IsRepeatable reports whether the call's tool is declared to make equal payments on purpose.
+func (c *Call) IsRepeatable() bool { return c.Declared != nil && c.Declared.Repeatable }
+
+// IsIdempotent reports whether the constitution declares that the call's tool acts only once for each key.
+func (c *Call) IsIdempotent() bool { return c.Declared != nil && c.Declared.IdempotentMillis > 0 }
+
+// ContentDigest returns a digest of the agent, the tool and the arguments, as [Call.KeyFor] compares them.
 func (c *Call) ContentDigest(agent string) string {
 	return (&Call{Conversation: "any", Tool: c.Tool, Input: c.Input}).KeyFor(agent)
 }

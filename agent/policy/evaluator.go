@@ -111,8 +111,8 @@ type Facts struct {
 	Rate func([]origin.Target) (origin.Rating, error)
 	// IsFalseAlarm reports whether a value only looks like a secret. With nil, none does.
 	IsFalseAlarm func(secret.Credential) bool
-	// MayRepeat reports whether a payment may repeat one that the region cannot match it with. With nil, none does.
-	MayRepeat func() bool
+	// FindRepeat returns nil unless a payment may be a [Repeat]. With nil, none is.
+	FindRepeat func() *Repeat
 }
 
 // newSubject combines a call and its facts into the input of the rules.
@@ -125,7 +125,7 @@ func (f *Facts) newSubject(call *Call) *subject {
 		perTurn:     call.PerTurn,
 		breakerOpen: f.BreakerOpen,
 		rate:        f.Rate,
-		mayRepeat:   f.MayRepeat,
+		findRepeat:  f.FindRepeat,
 	}
 }
 

@@ -39,7 +39,7 @@ type subject struct {
 	fromSDK bool                                         // see [origin.Call.FromSDK]
 	rate    func([]origin.Target) (origin.Rating, error) // may be nil
 
-	mayRepeat func() bool // see [Facts.MayRepeat]
+	findRepeat func() *Repeat // see [Facts.FindRepeat]
 }
 
 // evaluation is the state of one pass through the layers. ruled is the ruling so far.
@@ -95,13 +95,7 @@ func (e *Evaluator) applyAllLayers(
 	}
 
 	ev.applyFateGate()
-
-	if about.mayRepeat != nil && effect.MovesMoney(ev.ruled.Effects) && about.mayRepeat() {
-		ev.ruled.MayRepeat = true
-		repeat := fate.RepeatRule()
-		repeat.Message += " If they are two payments, the application can name their conversations."
-		ev.applyBuiltInRule(repeat)
-	}
+	ev.applyRepeatCheck()
 	return ev.ruled
 }
 

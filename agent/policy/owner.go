@@ -2,6 +2,7 @@ package policy
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/pci"
@@ -14,7 +15,7 @@ type Owner struct {
 	// IsNamed says that the application chose Name, so that it can be resumed. Only then are equal payments one
 	// payment, with one idempotency key.
 	IsNamed bool
-	// User is the member "user" of the application's context, as JSON, or "".
+	// User is the end user for whom the application makes the call, as JSON, or "".
 	User string
 	// Approvals is who may use the call's approval or read its rejection. With "", that is any call of the agent that
 	// has the same context and no such name either.
@@ -23,23 +24,45 @@ type Owner struct {
 	Budget string
 }
 
-// Owner returns whose call this is. An approval belongs to the first of these that the call has: its conversation, the
-// user in its context, or its scope. A call with none is the agent's own, as that of a script or an agent CLI is.
+// unnamedPrefix begins a value of [Owner.Approvals] that is not the name of a conversation.
+const unnamedPrefix = "\x00"
+
+// NamesConversation reports whether a value of [Owner.Approvals] is the name of a conversation.
+func NamesConversation(approvals string) bool {
+	return approvals != "" && !strings.HasPrefix(approvals, unnamedPrefix)
+}
+
+// Owner returns whose call this is. An approval belongs to the first of these that the call has: its conversation, its
+// user, or its scope. A call with none is the agent's own, as that of a script or an agent CLI is.
 func (c *Call) Owner() Owner {
-	owner := Owner{Name: cmp.Or(c.Conversation, c.Session), Budget: cmp.Or(c.Budget, c.Conversation)}
-	if user := c.Context.At("user"); user.Kind() != pci.NullKind && user.Canonical() != `""` {
-		owner.User = user.Canonical()
+	owner := Owner{
+		Name:    cmp.Or(c.Conversation, c.Session),
+		IsNamed: c.Conversation != "",
+		Budget:  cmp.Or(c.Budget, c.Conversation),
 	}
 	if c.PerTurn {
 		owner.Budget = c.Session
 	}
 
+	inContext := c.Context.At("user")
+	hasUserInContext := inContext.Kind() != pci.NullKind && inContext.Canonical() != `""`
+	if hasUserInContext {
+		owner.User = inContext.Canonical()
+	} else if c.User != "" {
+		owner.User = string(pci.AppendString(nil, c.User))
+	}
+
 	switch {
-	case c.Conversation != "":
-		owner.IsNamed, owner.Approvals = true, c.Conversation
-	case owner.User != "": // every approval covers the context
+	case owner.IsNamed:
+		owner.Approvals = c.Conversation
+	case hasUserInContext: // every approval covers the context
+	case owner.User != "":
+		owner.Approvals = unnamedPrefix + "user " + homefile.KeyOf(owner.User)
 	case c.Scope != "":
-		owner.Approvals = "\x00scope " + homefile.KeyOf(c.Scope) // no conversation has such a name
+		owner.Approvals = unnamedPrefix + "scope " + homefile.KeyOf(c.Scope)
 	}
 	return owner
 }
+
+// IsScoped reports whether only a scope tells the owner's approvals from those of others.
+func (o Owner) IsScoped() bool { return !o.IsNamed && o.User == "" && o.Approvals != "" }

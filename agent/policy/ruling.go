@@ -32,8 +32,11 @@ type Ruling struct {
 
 	// Repeat is set if the region remembers the key of the call, and may hold it as a repeat; see [Ruling.Limits].
 	Repeat *effect.Rule
-	// MayRepeat says that this machine holds the call as a repeat; see [Facts.MayRepeat].
-	MayRepeat bool
+	// KeylessRepeat is set if this machine holds the call as a repeat.
+	KeylessRepeat *Repeat
+	// LinkKey takes the place of a missing idempotency key, so that the region recognizes equal payments. The tool and
+	// the bundle never get it, because the payments may be those of two customers.
+	LinkKey string
 
 	// NeedsLicense says that the constitution declares a resource for the tool; see [Ruling.Limits].
 	NeedsLicense bool

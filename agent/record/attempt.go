@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 
@@ -36,6 +37,9 @@ type Attempt struct {
 	inDoubtSession string // see [Attempt.DenyInDoubt]
 	overBudget     bool
 }
+
+// RegionKey returns the key by which the region compares the attempt with earlier calls, or "".
+func (att *Attempt) RegionKey() string { return cmp.Or(att.Call.Key, att.Ruling.LinkKey) }
 
 // ApprovalRequest is the request of an attempt whose approval is pending. It is stored in the attempt's transaction.
 type ApprovalRequest interface {

@@ -54,8 +54,8 @@ func (r *Recorder) storeUnlessDuplicate(tx *store.Tx, att *Attempt, keys dedupKe
 			if err := r.countCall(tx, att, first); err != nil {
 				return err
 			}
+			r.notePayment(tx, att, first)
 			mergeIntoFirst(tx, first, att, keys)
-			r.notePayment(tx, att, first.Record)
 			return nil
 		}
 		if err := r.supersedeGatewayCall(tx, first, att.Call); err != nil {
@@ -93,15 +93,18 @@ func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdi
 		return err
 	}
 	if verdict == effect.Deny {
+		if err := r.prepareRepeatRequest(tx, att); err != nil {
+			return err
+		}
 		return r.addDenial(tx, att, att.denialItem)
 	}
 
 	if att.Call.Event == policy.EventGateway {
 		att.forgetOverdueWithSameID(tx)
 	}
+	r.notePayment(tx, att, att.Pending)
 	att.Pending.save(tx)
 	att.addToEarlierCalls(tx, att.Line.ID)
-	r.notePayment(tx, att, att.Line.ID)
 	return outbox.CheckRoom(tx)
 }
 

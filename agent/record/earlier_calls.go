@@ -47,16 +47,21 @@ func (att *Attempt) toEarlierCall() *store.EarlierCall {
 // addToEarlierCalls adds an allowed call to its conversation's history. record is the ID under which its result is
 // logged.
 func (att *Attempt) addToEarlierCalls(tx *store.Tx, record string) {
-	if kept := att.toEarlierCall(); kept != nil {
-		kept.Record = record
-		isNamed := att.Call.Owner().IsNamed
-		if isNamed {
-			tx.AddEarlier(historyKey(att.settings, att.Call), *kept)
-		}
-		// A block may enclose several conversations. A process's default session links none.
-		if !isNamed || att.Call.Scope != "" {
-			tx.AddEarlier(att.Call.Session, *kept)
-		}
+	kept := att.toEarlierCall()
+	if kept == nil {
+		return
+	}
+	kept.Record = record
+
+	owner := att.Call.Owner()
+	hasOwnHistory := owner.IsNamed || owner.User != ""
+	if hasOwnHistory {
+		tx.AddEarlier(historyKey(att.settings, att.Call), *kept)
+	}
+
+	// A block links the conversations inside it. A session without a scope, such as a process's default one, does not.
+	if !hasOwnHistory || att.Call.Scope != "" {
+		tx.AddEarlier(att.Call.Session, *kept)
 	}
 }
 
@@ -70,8 +75,10 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 	probe := r.newUnevaluatedAttempt(call)
 	err := r.home.Store.View(func(tx *store.Tx) {
 		ofSession, isSessionComplete := tx.EarlierCalls(call.Session)
-		stored, complete = tx.EarlierCalls(historyKey(r.home.Settings, call))
-		stored, complete = append(ofSession, stored...), complete && isSessionComplete
+		ofOwner, isOwnerComplete := tx.EarlierCalls(historyKey(r.home.Settings, call))
+		stored = slices.Concat(ofSession, ofOwner)
+		complete = isSessionComplete && isOwnerComplete
+
 		first = r.findFirstIntegration(tx, probe)
 		for _, pending := range pendingWithSameKey(tx, call) {
 			repeated[pending.Record] = !pending.Overdue && pending.belongsTo(probe.Pending.Agent, probe.Pending.Owner)
@@ -90,6 +97,7 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 	ownKey := earlierKey(r.home.Settings, call)
 	mayBeRepeat := call.ID != "" && call.MayRepeat()
 
+	// A call may be in both histories.
 	slices.SortStableFunc(stored, func(a, b store.EarlierCall) int { return cmp.Compare(a.Millis, b.Millis) })
 	seen := map[string]bool{}
 	calls := make([]condition.EarlierCall, 0, len(stored))
@@ -116,9 +124,26 @@ func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, err
 	return calls, nil
 }
 
-// LockConversation waits until no other goroutine or process evaluates a call of a conversation. That keeps two
-// simultaneous calls from both finding that they are the first. The conversations share 256 lock files.
-func (r *Recorder) LockConversation(ctx context.Context, call *policy.Call) (*os.File, error) {
-	name := "earlier-" + homefile.KeyOf(call.Owner().Name)[:2]
-	return durable.Lock(ctx, r.home.Path("locks", name), durable.LockPoll)
+// LockEarlierCalls waits until no other goroutine or process evaluates a call of the same conversation or session. That
+// keeps two simultaneous calls from both finding that they are the first. All of them share 256 lock files.
+func (r *Recorder) LockEarlierCalls(ctx context.Context, call *policy.Call) (unlock func(), err error) {
+	var held []*os.File
+	unlock = func() {
+		for _, lock := range held {
+			_ = lock.Close() // nothing was written to it
+		}
+	}
+
+	// A fixed order prevents a deadlock.
+	shards := []string{homefile.KeyOf(call.Owner().Name)[:2], homefile.KeyOf(call.Session)[:2]}
+	slices.Sort(shards)
+	for _, shard := range slices.Compact(shards) {
+		lock, err := durable.Lock(ctx, r.home.Path("locks", "earlier-"+shard), durable.LockPoll)
+		if err != nil {
+			unlock()
+			return nil, err
+		}
+		held = append(held, lock)
+	}
+	return unlock, nil
 }

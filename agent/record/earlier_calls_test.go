@@ -128,3 +128,50 @@ func TestEarlier_FailsClosed(t *testing.T) {
 		})
 	}
 }
+
+func TestEarlier_FollowsOwner(t *testing.T) {
+	type place struct{ agent, session, conversation, user, scope string }
+	for name, c := range map[string]struct {
+		first, second place
+		sees          bool
+	}{
+		"two blocks of a conversation": {place{"a", "1", "c", "", "1"}, place{"a", "2", "c", "", "2"}, true},
+		"two conversations in a block": {place{"a", "1", "c", "", "1"}, place{"a", "1", "d", "", "1"}, true},
+		"two conversations, no block":  {place{"a", "1", "c", "", ""}, place{"a", "1", "d", "", ""}, false},
+		"two users in a conversation":  {place{"a", "1", "c", "u", "1"}, place{"a", "2", "c", "v", "2"}, false},
+		"two users of the gateway":     {place{"a", "1", "", "u", ""}, place{"a", "1", "", "v", ""}, false},
+		"one user of the gateway":      {place{"a", "1", "", "u", ""}, place{"a", "1", "", "u", ""}, true},
+		"two programs":                 {place{"a", "1", "c", "", "1"}, place{"b", "2", "c", "", "2"}, false},
+	} {
+		h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
+		var verdicts []effect.Verdict
+		for i, at := range []place{c.first, c.second} {
+			call := governtest.CallWithID(t, strconv.Itoa(i), "get_coupon", `{}`)
+			call.Agent, call.Session, call.Conversation = at.agent, at.session, at.conversation
+			call.User, call.Scope = at.user, at.scope
+			verdicts = append(verdicts, h.Before(t.Context(), call).Verdict)
+		}
+		if verdicts[0] != effect.Allow || (verdicts[1] == effect.Deny) != c.sees {
+			t.Errorf("%s: the verdicts are %v, want that the second call sees the first: %t", name, verdicts, c.sees)
+		}
+	}
+}
+
+func TestEarlier_OnlyOneConversationOfBlockIsFirst(t *testing.T) {
+	h := governtest.NewOfflineHomeWithRules(t, onlyOnce)
+	var allowed atomic.Int32
+	var all sync.WaitGroup
+	for i := range 8 {
+		call := governtest.CallWithID(t, strconv.Itoa(i), "get_coupon", `{}`)
+		call.Conversation = "run " + strconv.Itoa(i)
+		call.Scope = call.Session
+		process := governtest.Reopen(t, h)
+		all.Go(func() {
+			if process.Before(t.Context(), call).Verdict == effect.Allow {
+				allowed.Add(1)
+			}
+		})
+	}
+	all.Wait()
+	check.Equal(t, allowed.Load(), 1)
+}

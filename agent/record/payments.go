@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"os"
@@ -17,89 +18,182 @@ import (
 // The region recognizes a repeated payment by its idempotency key. A call without a conversation has none, so the home
 // remembers its recent payments too. Equal ones may be those of two customers, so they are never treated as retries.
 
-// Limits of what a home remembers about equal payments.
 const (
-	paymentTTL = time.Hour
-	payersMax  = 64
+	paymentTTL  = time.Hour
+	paymentsMax = 64 // in one list
 )
 
-// payment is the latest of one owner's equal payments. Its names are keyed digests, or "" if they are not known.
-type payment struct {
-	Record       string    `json:"record"`
-	At           time.Time `json:"at"`
-	Conversation string    `json:"conversation,omitempty"`
-	User         string    `json:"user,omitempty"`
+// payer is the owner of a payment. Its names are keyed digests, or "" if they are not known.
+type payer struct {
+	Conversation string `json:"conversation,omitempty"`
+	User         string `json:"user,omitempty"`
 }
 
-func (r *Recorder) newPayment(call *policy.Call) (paid payment) {
+// differsFrom reports whether two payers are known to be different.
+func (p payer) differsFrom(other payer) bool {
+	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
+	return differ(p.Conversation, other.Conversation) || differ(p.User, other.User)
+}
+
+func (r *Recorder) payerOf(call *policy.Call) (p payer) {
+	const digits = 16
 	owner := call.Owner()
 	if owner.IsNamed {
-		paid.Conversation = r.home.KeyedDigest("payer", owner.Name)[:16]
+		p.Conversation = r.home.KeyedDigest("payer", owner.Name)[:digits]
 	}
 	if owner.User != "" {
-		paid.User = r.home.KeyedDigest("payer", owner.User)[:16]
+		p.User = r.home.KeyedDigest("payer", owner.User)[:digits]
 	}
-	return paid
+	return p
 }
 
-// paymentKey is the store key of an agent's payments with the same tool and arguments.
-func (r *Recorder) paymentKey(call *policy.Call) string {
-	return r.home.KeyedDigest("payment", call.ContentDigest(r.home.AgentID(call.Agent)))
+// payment is a payment that may have run.
+type payment struct {
+	payer
+	Record string    `json:"record"`
+	Until  time.Time `json:"until"`
+	Key    string    `json:"key,omitempty"` // see [policy.Repeat.Key]
 }
 
-func recentPayments(tx *store.Tx, key string) (all []payment) {
-	_ = json.Unmarshal([]byte(tx.Response(key).Summary), &all) // usually there are none
-	return slices.DeleteFunc(all, func(p payment) bool { return time.Since(p.At) > paymentTTL })
+// PaymentNote is what a pending payment knows about its place among the equal ones.
+type PaymentNote struct {
+	Lists  []string       `json:"lists,omitempty"`  // the [paymentLists] that have it
+	Key    string         `json:"key,omitempty"`    // under which the region knows it, or ""
+	Repeat *policy.Repeat `json:"repeat,omitempty"` // as its first attempt has found
 }
 
-// notePayment remembers an attempt that may run, if it pays. record is the ID under which its result is logged.
-func (r *Recorder) notePayment(tx *store.Tx, att *Attempt, record string) {
-	if !effect.MovesMoney(att.Ruling.Effects) {
+// paymentLists has the store keys of the lists of an agent's payments with the same tool and arguments. A payer also
+// has a list of their own, so that other customers' payments cannot push theirs out.
+type paymentLists struct{ all, own, anonymous string }
+
+func (r *Recorder) paymentListsOf(call *policy.Call) paymentLists {
+	all := r.home.KeyedDigest("payment", call.ContentDigest(r.home.AgentID(call.Agent)))
+	keyOf := func(p payer) string { return all + " " + p.Conversation + " " + p.User }
+	return paymentLists{all: all, own: keyOf(r.payerOf(call)), anonymous: keyOf(payer{})}
+}
+
+func (l paymentLists) keys() []string { return []string{l.all, l.own, l.anonymous} }
+
+func readPayments(tx *store.Tx, key string) (list []payment) {
+	_ = json.Unmarshal([]byte(tx.Response(key).Summary), &list) // usually there are none
+	return slices.DeleteFunc(list, func(p payment) bool { return time.Now().After(p.Until) })
+}
+
+func writePayments(tx *store.Tx, key string, list []payment) {
+	latest := list[max(len(list)-paymentsMax, 0):]
+	tx.PutResponse(key, store.Response{Summary: string(homefile.Marshal(latest))})
+}
+
+// notePayment remembers an attempt that may run, if it pays. pending is its call, which may be that of another
+// integration. The caller must save it afterward.
+func (r *Recorder) notePayment(tx *store.Tx, att *Attempt, pending *Pending) {
+	if !effect.MovesMoney(att.Ruling.Effects) || att.Call.IsRepeatable() {
 		return
 	}
 
-	key, paid := r.paymentKey(att.Call), r.newPayment(att.Call)
-	paid.Record, paid.At = record, att.Began
-	all := append(slices.DeleteFunc(recentPayments(tx, key), func(p payment) bool {
-		return p.Conversation == paid.Conversation && p.User == paid.User
-	}), paid)
-	tx.PutResponse(key, store.Response{Summary: string(homefile.Marshal(all[max(len(all)-payersMax, 0):]))})
+	// The first integration may know more about the payer, so a second one adds the call only under another agent.
+	note := &pending.Payment
+	lists := r.paymentListsOf(att.Call)
+	if slices.Contains(note.Lists, lists.all) {
+		return
+	}
+	if note.Lists == nil {
+		note.Key = cmp.Or(note.Key, att.Ruling.LinkKey)
+		note.Repeat = att.Ruling.KeylessRepeat
+	}
+
+	paid := payment{payer: r.payerOf(att.Call), Record: pending.Record, Until: att.Began.Add(paymentTTL), Key: note.Key}
+	for _, key := range []string{lists.all, lists.own} {
+		writePayments(tx, key, append(readPayments(tx, key), paid))
+		note.Lists = append(note.Lists, key)
+	}
 }
 
-// MayRepeatPayment reports whether the home has recently allowed an equal payment that may be of the same owner, and
-// that the region cannot match with this one. It also returns true if the store is unreadable.
-func (r *Recorder) MayRepeatPayment(call *policy.Call) (repeats bool) {
-	own := r.newPayment(call)
-	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
+// forgetPayment forgets the payment of a call that has not run.
+func (p *Pending) forgetPayment(tx *store.Tx) {
+	isOwn := func(paid payment) bool { return paid.Record == p.Record }
+	for _, key := range p.Payment.Lists {
+		writePayments(tx, key, slices.DeleteFunc(readPayments(tx, key), isOwn))
+	}
+}
+
+// prepareRepeatRequest precedes the request of a held repeat. It remembers the equal payments for as long as the request
+// can wait, or else a retry would run after an hour although an approver has rejected it.
+func (r *Recorder) prepareRepeatRequest(tx *store.Tx, att *Attempt) error {
+	if att.Ruling.KeylessRepeat == nil || att.Awaits == nil {
+		return nil
+	}
+
+	own := r.payerOf(att.Call)
+	for _, key := range r.paymentListsOf(att.Call).keys() {
+		list := readPayments(tx, key)
+		for i := range list {
+			if !list[i].differsFrom(own) {
+				list[i].Until = att.Began.Add(att.Ruling.LongestWait())
+			}
+		}
+		writePayments(tx, key, list)
+	}
+
+	// The region must see the earlier payment first, even if that is still running.
+	for _, earlier := range decodeToolCalls(tx.AllPending()) {
+		if key := earlier.Payment.Key; key != "" && key == att.Ruling.LinkKey && !earlier.InLedger() {
+			return r.queueDecision(tx, earlier)
+		}
+	}
+	return nil
+}
+
+// FindRepeat returns nil unless the home has recently allowed an equal payment that may be of the same owner, and that
+// the region cannot match with this one. An unreadable store counts as such a payment.
+func (r *Recorder) FindRepeat(call *policy.Call) (repeat *policy.Repeat) {
+	if call.IsRepeatable() {
+		return nil
+	}
+
 	// Within a conversation, the key tells a repeat from a retry or a further step. Behind the gateway, an SDK has it.
-	hasKey := call.Key != "" || (call.Declared != nil && call.Declared.IdempotentMillis > 0)
+	own := r.payerOf(call)
+	hasKey := own.Conversation != "" && (call.Key != "" || call.IsIdempotent())
+	isRelated := func(p payment) bool { return !p.differsFrom(own) && (!hasKey || p.Conversation == "") }
 
 	err := r.home.Store.View(func(tx *store.Tx) {
-		others := slices.DeleteFunc(recentPayments(tx, r.paymentKey(call)), func(p payment) bool {
-			isKeyed := hasKey && own.Conversation != "" && p.Conversation != ""
-			return isKeyed || differ(p.Conversation, own.Conversation) || differ(p.User, own.User)
-		})
-		if len(others) == 0 {
+		// A call must not find itself, so it stays what it was at first.
+		if itself := r.findOwnPending(tx, call); itself != nil && itself.Payment.Lists != nil {
+			repeat = itself.Payment.Repeat
 			return
 		}
 
-		// A call must not find itself: neither its first attempt, nor its record from another integration.
-		probe := r.newUnevaluatedAttempt(call)
-		itself := []*Pending{r.findFirstIntegration(tx, probe)}
-		for _, pending := range pendingWithSameKey(tx, call) {
-			if call.ID != "" && call.MayRepeat() && !pending.Overdue && pending.Input == probe.Pending.Input &&
-				pending.belongsTo(probe.Pending.Agent, probe.Pending.Owner) {
-				itself = append(itself, pending)
+		for _, key := range r.paymentListsOf(call).keys() {
+			list := readPayments(tx, key)
+			if i := slices.IndexFunc(list, isRelated); i >= 0 {
+				repeat = &policy.Repeat{Key: list[i].Key}
+				return
 			}
 		}
-		repeats = !slices.ContainsFunc(itself, func(p *Pending) bool {
-			return p != nil && slices.ContainsFunc(others, func(o payment) bool { return o.Record == p.Record })
-		})
 	})
-	return repeats || err != nil
+	if err != nil {
+		return &policy.Repeat{}
+	}
+	return repeat
+}
+
+// findOwnPending returns a call's record from another integration, or its running first attempt, or nil.
+func (r *Recorder) findOwnPending(tx *store.Tx, call *policy.Call) *Pending {
+	probe := r.newUnevaluatedAttempt(call)
+	if first := r.findFirstIntegration(tx, probe); first != nil || call.ID == "" || !call.MayRepeat() {
+		return first
+	}
+
+	own := probe.Pending
+	for _, pending := range pendingWithSameKey(tx, call) {
+		if !pending.Overdue && pending.Input == own.Input && pending.belongsTo(own.Agent, own.Owner) {
+			return pending
+		}
+	}
+	return nil
 }
 
 // LockPayment waits until no other goroutine or process decides an equal payment. The payments share 256 lock files.
 func (r *Recorder) LockPayment(ctx context.Context, call *policy.Call) (*os.File, error) {
-	return durable.Lock(ctx, r.home.Path("locks", "payment-"+r.paymentKey(call)[:2]), durable.LockPoll)
+	return durable.Lock(ctx, r.home.Path("locks", "payment-"+r.paymentListsOf(call).all[:2]), durable.LockPoll)
 }

@@ -1,47 +1,102 @@
 package record_test
 
 import (
+	"cmp"
+	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestMayRepeatPayment_UnlessOwnersDiffer(t *testing.T) {
-	type owner struct{ conversation, context string }
+func newHomeThatAllowsPayments(t *testing.T) *governtest.Home {
+	h := governtest.NewOfflineHome(t)
+	governtest.WriteDefaultRulesWithout(t, h, "payment")
+	return h
+}
+
+type payer struct{ conversation, context, user string }
+
+func newPayment(t *testing.T, by payer) *policy.Call {
+	call := governtest.CallWithID(t, store.NewID(), "refund", `{"amount":20}`)
+	call.Declared = &effect.Declaration{Does: "pays"}
+	call.Conversation = by.conversation
+	call.Context = check.Must(policy.ParseInput([]byte(cmp.Or(by.context, "null"))))
+	call.User = by.user
+	return call
+}
+
+func TestFindRepeat_UnlessOwnersDiffer(t *testing.T) {
 	for name, c := range map[string]struct {
-		first, second owner
+		first, second payer
 		repeats       bool
 	}{
 		"unnamed":                         {repeats: true},
-		"named, then unnamed":             {first: owner{conversation: "a"}, repeats: true},
-		"unnamed, then named":             {second: owner{conversation: "a"}, repeats: true},
-		"one conversation, without a key": {owner{conversation: "a"}, owner{conversation: "a"}, true},
-		"two conversations":               {owner{conversation: "a"}, owner{conversation: "b"}, false},
-		"two users":                       {owner{context: `{"user":1}`}, owner{context: `{"user":2}`}, false},
-		"two requests":                    {owner{context: `{"request":1}`}, owner{context: `{"request":2}`}, true},
+		"named, then unnamed":             {first: payer{conversation: "a"}, repeats: true},
+		"unnamed, then named":             {second: payer{conversation: "a"}, repeats: true},
+		"one conversation, without a key": {payer{conversation: "a"}, payer{conversation: "a"}, true},
+		"two conversations":               {payer{conversation: "a"}, payer{conversation: "b"}, false},
+		"two users":                       {payer{context: `{"user":1}`}, payer{context: `{"user":2}`}, false},
+		"two users of the gateway":        {payer{user: "a"}, payer{user: "b"}, false},
+		"one user, named in two ways":     {payer{user: "a"}, payer{context: `{"user":"a"}`}, true},
+		"two requests":                    {payer{context: `{"request":1}`}, payer{context: `{"request":2}`}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := governtest.NewOfflineHome(t)
-			newCall := func(id string, by owner) *policy.Call {
-				call := governtest.CallWithID(t, id, "refund", `{"amount":20}`)
-				call.Conversation = by.conversation
-				call.Context, _ = policy.ParseInput([]byte(by.context))
-				return call
-			}
+			h := newHomeThatAllowsPayments(t)
+			first := newPayment(t, c.first)
+			governtest.WantVerdict(t, h, "the first payment", first, effect.Allow)
 
 			recorder := record.New(h.Home)
-			first := newCall("1", c.first)
-			ruled := &policy.Ruling{Effects: []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}}
-			att := recorder.NewAttempt(first, ruled, record.NewLine(first, ruled, time.Now()), time.Now())
-			check.NoError(t, recorder.Store(t.Context(), att, effect.Allow))
+			check.Equal(t, recorder.FindRepeat(first) != nil, false)
+			check.Equal(t, recorder.FindRepeat(newPayment(t, c.second)) != nil, c.repeats)
+		})
+	}
+}
 
-			check.Equal(t, recorder.MayRepeatPayment(first), false)
-			check.Equal(t, recorder.MayRepeatPayment(newCall("2", c.second)), c.repeats)
+func TestFindRepeat_AfterManyOtherCustomers(t *testing.T) {
+	h := newHomeThatAllowsPayments(t)
+	for user := range 70 {
+		governtest.WantVerdict(t, h, "a new customer", newPayment(t, payer{user: strconv.Itoa(user)}), effect.Allow)
+	}
+	check.Equal(t, record.New(h.Home).FindRepeat(newPayment(t, payer{user: "0"})) != nil, true)
+}
+
+func TestFindRepeat_NotIfFirstDidNotRun(t *testing.T) {
+	h := newHomeThatAllowsPayments(t)
+	first := newPayment(t, payer{})
+	governtest.WantVerdict(t, h, "the first payment", first, effect.Allow)
+	check.NoError(t, h.After(t.Context(), first, govern.Result{Failed: true, NotRun: true}))
+
+	governtest.WantVerdict(t, h, "the second payment", newPayment(t, payer{}), effect.Allow)
+}
+
+func TestFindRepeat_NotIfRepeatable(t *testing.T) {
+	h := newHomeThatAllowsPayments(t)
+	for range 2 {
+		call := newPayment(t, payer{})
+		call.Declared.Repeatable = true
+		governtest.WantVerdict(t, h, "a repeatable payment", call, effect.Allow)
+	}
+}
+
+func TestFindRepeat_ForAnHourOrWhileRequestWaits(t *testing.T) {
+	for _, isHeld := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			h := newHomeThatAllowsPayments(t)
+			governtest.WantVerdict(t, h, "the first payment", newPayment(t, payer{}), effect.Allow)
+			if isHeld {
+				governtest.WantVerdict(t, h, "the repeat", newPayment(t, payer{}), effect.Deny)
+			}
+
+			synctest.Sleep(61 * time.Minute)
+			check.Equal(t, record.New(h.Home).FindRepeat(newPayment(t, payer{})) != nil, isHeld)
 		})
 	}
 }

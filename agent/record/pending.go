@@ -40,8 +40,9 @@ type Pending struct {
 	Tier         string          `json:"tier,omitempty"`          // see [store.Item.Tier]
 	Data         outbox.StepData `json:"data"`                    // data of the transition to computing
 
-	Noisy  *injection.NoisyTargets `json:"noisy,omitempty"`
-	Charge Charge                  `json:"charge,omitzero"`
+	Noisy   *injection.NoisyTargets `json:"noisy,omitempty"`
+	Charge  Charge                  `json:"charge,omitzero"`
+	Payment PaymentNote             `json:"payment,omitzero"`
 
 	Request     json.RawMessage `json:"request,omitempty"`      // approval request of a call submitted ahead
 	Checked     []string        `json:"checked,omitempty"`      // the rules for which it was submitted ahead
@@ -230,6 +231,9 @@ func (r *Recorder) moveToOutbox(
 	tx.Log(result)
 	tx.DeletePending(pending.Key, pending.Record)
 	tx.FinishEarlier(pending.Record, result.Result, pending.InputChanged)
+	if result.Result == store.ResultRefused || result.Result == store.ResultBlocked {
+		pending.forgetPayment(tx)
+	}
 
 	// The result must not tell the current region about a call of the previous one.
 	if pending.OtherRegion {

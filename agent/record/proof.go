@@ -140,8 +140,8 @@ func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
 	if conversation.Name != "" || conversation.Context != nil {
 		step.Meta.Conversation = step.Attach(string(homefile.Encode(conversation)))
 	}
-	if call.Key != "" {
-		step.Meta.Key = step.Attach(call.Key)
+	if key := att.RegionKey(); key != "" {
+		step.Meta.Key = step.Attach(key)
 	}
 }
 

@@ -225,7 +225,7 @@ func (p *Pending) IsForOtherConversation(call *policy.Call) bool {
 
 	// An SDK may have two names, a framework's thread and its own session. The gateway may have got either.
 	name := request.Conversation
-	if name != "" && call.Conversation != "" && name != call.Conversation && name != call.Session {
+	if policy.NamesConversation(name) && call.Conversation != "" && name != call.Conversation && name != call.Session {
 		return true
 	}
 

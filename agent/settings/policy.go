@@ -214,7 +214,7 @@ func removedOrChanged(was, next *constitution.Layer) (names []string) {
 }
 
 func sameDeclaration(a, b effect.Declaration) bool {
-	sameEffects := a.Does == b.Does && maps.Equal(a.Arguments, b.Arguments)
+	sameEffects := a.Does == b.Does && a.Repeatable == b.Repeatable && maps.Equal(a.Arguments, b.Arguments)
 	return sameEffects && sameSet(a.Keep, b.Keep) && a.Resource == b.Resource
 }
 

@@ -43,7 +43,7 @@ func (r *reader) readTools(n *node) effect.Declarations {
 // server stores idempotency keys, the arguments that rules can read in later calls ("keep"), and the compute resource
 // that it uses.
 func (r *reader) readTool(declaration *node, path string) (tool effect.Declaration) {
-	m := r.asMapping(declaration, path, "does", "arguments", "idempotent", "keep", "resource")
+	m := r.asMapping(declaration, path, "does", "arguments", "idempotent", "keep", "repeatable", "resource")
 	if m == nil {
 		return tool
 	}
@@ -57,6 +57,14 @@ func (r *reader) readTool(declaration *node, path string) (tool effect.Declarati
 		}
 	}
 	tool.Keep = m.readStringSet("keep", effect.DeclaredMax, effect.ArgumentBytesMax)
+	if i := slices.Index(tool.Keep, repeatableMark); i >= 0 && tool.Does == "pays" {
+		tool.Keep = slices.Delete(tool.Keep, i, i+1)
+		tool.Repeatable = true
+	}
+	m.readBool("repeatable", &tool.Repeatable)
+	if len(keepWithMark(tool)) > effect.DeclaredMax {
+		r.addProblem(declaration, path, "a repeatable tool can keep at most %d arguments", effect.DeclaredMax-1)
+	}
 	tool.Resource = r.readResource(m.get("resource"), m.fieldPath("resource"))
 
 	arguments := r.asMapping(m.get("arguments"), m.fieldPath("arguments"))
@@ -72,6 +80,20 @@ func (r *reader) readTool(declaration *node, path string) (tool effect.Declarati
 		r.addProblem(declaration, path, "%v", err)
 	}
 	return tool
+}
+
+// repeatableMark stands for "repeatable: true" in the canonical form. Only guards read that setting, and a new field
+// would make the document invalid for the voters of earlier releases. To those, the mark is a kept argument.
+const repeatableMark = "(repeatable)"
+
+func keepWithMark(tool effect.Declaration) []string {
+	if !tool.Repeatable {
+		return tool.Keep
+	}
+
+	marked := append(slices.Clone(tool.Keep), repeatableMark)
+	slices.Sort(marked)
+	return marked
 }
 
 // readResource reads the type and quantity of a compute resource, such as GPUs, for which a tool's caller must hold a
@@ -129,7 +151,7 @@ func writeTool(m *pci.Fields, tool effect.Declaration) {
 	}
 	writeOptionalString(m, "does", tool.Does)
 	writeOptionalString(m, "idempotent", FormatWithin(tool.IdempotentMillis))
-	writeOptionalStrings(m, "keep", tool.Keep)
+	writeOptionalStrings(m, "keep", keepWithMark(tool))
 	if tool.Resource.Quantity > 0 {
 		m.Object("resource", func(m *pci.Fields) {
 			m.Int("quantity", &tool.Resource.Quantity)

@@ -64,3 +64,20 @@ func TestTools_ParseIdempotent(t *testing.T) {
 		}
 	}
 }
+
+func TestTools_RepeatableNeedsNoNewCanonicalField(t *testing.T) {
+	parse := func(declaration string) (*constitution.Constitution, error) {
+		return constitution.Parse([]byte("version: 1\nextends: default\ntools: {toll: " + declaration + "}"))
+	}
+
+	canonical := check.Must(parse("{does: pays, repeatable: true, keep: [road]}")).Canonical()
+	if want := `"toll":{"does":"pays","keep":["(repeatable)","road"]}`; !strings.Contains(string(canonical), want) {
+		t.Errorf("the canonical form lacks %s", want)
+	}
+	read := check.Must(constitution.ParseCanonical(canonical))
+	check.Equal(t, read.Tools["toll"], effect.Declaration{Does: "pays", Repeatable: true, Keep: []string{"road"}})
+
+	if _, err := parse("{does: reads, repeatable: true}"); err == nil || !strings.Contains(err.Error(), "does: pays") {
+		t.Errorf("a repeatable read gives %v, want an error about does", err)
+	}
+}

@@ -2,6 +2,7 @@ package effect
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -25,6 +26,9 @@ type Declaration struct {
 	Arguments map[string]string `json:"arguments,omitempty"`
 	// Keep lists the arguments that conditions can read during later calls in the conversation.
 	Keep []string `json:"keep,omitempty"`
+	// Repeatable says that equal payments are made on purpose, so one without an idempotency key is not a repeat.
+	Repeatable bool `json:"repeatable,omitempty"`
+
 	// Resource is what each call needs a license for. Only the constitution sets it; see [Declarations.FindResource].
 	Resource Resource `json:"resource,omitzero"`
 	// IdempotentMillis is for how long after a call's first attempt the tool's server acts only once for the call's
@@ -117,6 +121,9 @@ func (d *Declaration) Validate() error {
 	declaredVerbs := Strings(declarationWords())
 	if d.Does != "" && !slices.Contains(declaredVerbs, d.Does) {
 		return fmt.Errorf("does is %.40q, but must be one of %s", d.Does, strings.Join(declaredVerbs, ", "))
+	}
+	if d.Repeatable && d.Does != "pays" {
+		return errors.New("repeatable requires does: pays")
 	}
 	if count := max(len(d.Arguments), len(d.Keep)); count > DeclaredMax {
 		return fmt.Errorf("has %d arguments, but the limit is %d", count, DeclaredMax)
@@ -228,6 +235,7 @@ func (d *Declaration) Override(other *Declaration) *Declaration {
 	// d only supplements other. If it replaced other, adding `keep` or `resource` would turn a payment into an unknown
 	// tool, for which no default rule requires approval.
 	merged := &Declaration{Does: other.Does, Arguments: other.Arguments, Keep: d.Keep, Resource: d.Resource}
+	merged.Repeatable = other.Repeatable
 	if len(d.Keep) == 0 {
 		merged.Keep = other.Keep
 	}

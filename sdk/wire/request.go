@@ -107,8 +107,15 @@ type RequestText struct {
 	Context json.RawMessage `json:"context,omitempty"`
 	Args    json.RawMessage `json:"args,omitempty"` // with secrets masked
 
+	// Repeat says that the agent's machine has recently allowed an equal payment, which the region cannot match with
+	// this one by an idempotency key.
+	Repeat bool `json:"repeat,omitempty"`
+
 	Resource string `json:"-"` // data.resource of a disclosed call as JSON, or ""
 }
+
+// LinkKeyPrefix begins a key that a guard has made up, so that the region recognizes equal payments. No tool has it.
+const LinkKeyPrefix = "link-"
 
 // ErrNoText is returned for a request whose text was not sent, is erased, or is hidden from the caller.
 var ErrNoText = errors.New("the arguments of this call are not available from the region")

@@ -2,6 +2,7 @@ package governtest
 
 import (
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -67,6 +68,15 @@ func WriteToolDeclarations(t *testing.T, h *Home, tools effect.Declarations) {
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
 	policy.Tools = tools
+	noError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), policy, false))
+}
+
+// WriteDefaultRulesWithout stores the default rules except one, as if the region had sent them.
+func WriteDefaultRulesWithout(t *testing.T, h *Home, name string) {
+	t.Helper()
+	policy := settings.DefaultPolicy()
+	policy.Region = "eu"
+	policy.Rules = slices.DeleteFunc(slices.Clone(policy.Rules), func(rule effect.Rule) bool { return rule.Name == name })
 	noError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), policy, false))
 }
 

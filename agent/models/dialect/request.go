@@ -144,6 +144,15 @@ func readHead(api API, body []byte) *Request {
 	return r
 }
 
+// EndUser returns the application's ID of the person for whom the request is made, or "".
+func (r *Request) EndUser() string {
+	doc := r.doc
+	doc.fault = new(error) // the request is already accepted
+
+	anthropic := doc.get("metadata").get("user_id")
+	return cmp.Or(doc.get("safety_identifier").text(), doc.get("user").text(), anthropic.text())
+}
+
 // hasHostedShell reports whether the tools of a request have a shell in the provider's container, and no other.
 func hasHostedShell(tools value) (hosted bool) {
 	for tool := range tools.items() {

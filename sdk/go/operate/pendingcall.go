@@ -46,6 +46,9 @@ type PendingCall struct {
 	Warning       string `json:"warning,omitempty"`         // why the call must not be approved here
 	NeedsOtherKey bool   `json:"needs_other_key,omitempty"` // another key must approve it
 
+	// KeylessRepeat is [wire.RequestText.Repeat].
+	KeylessRepeat bool `json:"keyless_repeat,omitempty"`
+
 	isPersonal bool // [Approver.Personal] may approve it
 }
 
@@ -117,6 +120,7 @@ func (c *PendingCall) parseDetails() error {
 
 	c.Tool = details.Tool
 	c.Dir = details.Dir
+	c.KeylessRepeat = details.Repeat
 	c.Input = ListArguments(input)
 	c.Context = ListArguments(facts)
 	if c.Text == "" {
@@ -131,9 +135,12 @@ func (c *PendingCall) parseDetails() error {
 	return nil
 }
 
-// MarkRepeat labels the summary if the region holds the call as a repeat.
+// IsRepeat reports whether the region or the agent's machine holds the call because an equal one may have run.
+func (c *PendingCall) IsRepeat() bool { return c.Repeats != 0 || c.KeylessRepeat }
+
+// MarkRepeat labels the summary of a repeat.
 func (c *PendingCall) MarkRepeat() {
-	if c.Repeats != 0 {
+	if c.IsRepeat() {
 		c.Summary = "REPEAT of " + c.Summary
 	}
 }
@@ -144,11 +151,17 @@ func (c *PendingCall) DescribeEarlier() string {
 	switch {
 	case c.Retries != 0:
 		return fmt.Sprintf("Entry %d allowed this call. The tool acts only once for both.", c.Retries)
-	case c.Repeats == 0:
+	case !c.IsRepeat():
 		return ""
+	case c.Repeats == 0:
+		return "The agent's machine has recently allowed an equal payment, which may have run. " +
+			"It may have been for another customer."
 	}
 
 	text := fmt.Sprintf("Entry %d allowed an equal call, which may have run.", c.Repeats)
+	if strings.HasPrefix(c.Key, wire.LinkKeyPrefix) {
+		return text + " It may have been for another customer."
+	}
 	if c.Key != "" {
 		text += " Look up this idempotency key at the tool: " + action.Word(c.Key)
 	}

@@ -77,7 +77,7 @@ func WritePending(out io.Writer, call *operate.PendingCall) error {
 		row("owner", call.Owner)
 	}
 	row("tool", call.Tool)
-	if call.Repeats != 0 {
+	if call.IsRepeat() {
 		row("REPEAT", call.DescribeEarlier())
 	} else if call.Retries != 0 {
 		row("retry", call.DescribeEarlier())

@@ -161,6 +161,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	}
 	call.Hidden = false
 	call.Tool = kept.Tool
+	call.KeylessRepeat = kept.Repeat
 	call.MarkRepeat()
 	if call.Repeats != 0 {
 		call.Key = kept.Key
@@ -183,7 +184,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 		call.Rules = []string{kept.Rule}
 		call.Message = kept.Message
 	}
-	if len(call.Rules) != 1 {
+	if len(call.Rules) != 1 || call.IsRepeat() { // no standing approval covers a repeat
 		return call
 	}
 
