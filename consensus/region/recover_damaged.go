@@ -62,8 +62,13 @@ func (r *Recovery) openDamagedLog() error {
 	return err
 }
 
-// LastIndex returns the highest index that the Raft log is known to have had.
-func (r *Recovery) LastIndex() uint64 { return r.stored.last }
+// IsEndUnknown reports whether even the log's high-water mark is behind a state with this applied index, so that
+// nothing says where the log ended. An interrupted recovery also leaves the mark behind, by the state that it installs.
+func (r *Recovery) IsEndUnknown(applied uint64) bool {
+	p := r.snapshots.latest()
+	isJustInstalled := p != nil && p.ConfigurationIndex == applied
+	return r.stored.last < applied && !isJustInstalled
+}
 
 // replaceDamagedLog gives the voter an empty Raft store. It moves the old files to a subdirectory, because they may
 // hold acknowledged proofs beyond the damage. After a crash in between, the store still counts as damaged, so the

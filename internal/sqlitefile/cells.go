@@ -45,10 +45,14 @@ func (f *reader) visitListedCells(page []byte, start int, visit func(Row) error)
 	return nil
 }
 
-// visitSuspectPage visits the cells of a page whose type, cell count or pointers may be damaged. It searches the
-// content area, and then visits the listed cells that the search cannot recognize.
+// visitSuspectPage visits the cells of a page whose type, cell count or pointers may be damaged. It visits the listed
+// cells, and then searches the content area for others.
 func (f *reader) visitSuspectPage(page []byte, visit func(Row) error) error {
 	start := f.findContentStart(page)
+	if err := f.visitListedCells(page, start, visit); err != nil {
+		return err
+	}
+
 	for offset := start; offset < len(page); {
 		row, length := f.readCell(page[offset:])
 		if length == 0 {
@@ -56,12 +60,13 @@ func (f *reader) visitSuspectPage(page []byte, visit func(Row) error) error {
 			continue
 		}
 
+		row.IsUnlisted = true
 		if err := visit(row); err != nil {
 			return err
 		}
 		offset += length
 	}
-	return f.visitListedCells(page, start, visit)
+	return nil
 }
 
 // findContentStart returns the offset of a page's first cell. The space before it may have old copies of rows that

@@ -30,6 +30,8 @@ type File struct {
 type Row struct {
 	ID      int64
 	Columns [][]byte
+	// IsUnlisted says that only a search of the page has found the row, so it may be an old copy in unused space.
+	IsUnlisted bool
 }
 
 // reader has the open files of a [File].
@@ -41,7 +43,7 @@ type reader struct {
 }
 
 // VisitRows calls visit with the rows of all tables. A row may be damaged or no row at all, so visit must verify it.
-// A row may be visited twice. A deleted row is visited only if SQLite has freed its page without overwriting it.
+// A row may be visited twice. Unless SQLite has overwritten deleted content, an old copy may be visited too.
 func (f File) VisitRows(visit func(Row) error) error {
 	database, err := os.Open(f.Path)
 	if err != nil {

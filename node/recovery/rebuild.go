@@ -90,8 +90,7 @@ func (r *Recovery) replayUnflushed(ctx context.Context) error {
 		return b.resumeLog(ctx)
 	}
 
-	// If even the log's high-water mark is behind the state, nothing says where the log ended.
-	if applied, _ := r.machine.AppliedIndex(); r.raft.LastIndex() < applied {
+	if applied, _ := r.machine.AppliedIndex(); r.raft.IsEndUnknown(applied) {
 		r.rebuild = b
 		b.isComplete = true
 		b.isEndUnknown = true

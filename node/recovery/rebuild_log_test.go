@@ -130,6 +130,22 @@ func TestRepair_RefusesWorkstationWithoutLogAndMarks(t *testing.T) {
 	wantError(t, "the repair of a workstation", err, "may have destroyed entries")
 }
 
+func TestRepair_RepeatsAfterCrashBeforeLogIsReplaced(t *testing.T) {
+	check.E2E(t)
+
+	s := newSurvivor(t, nil)
+	cfg := Config{DataDir: s.copyDataDir(t).DataDir}
+	destroyLog(t, cfg.DataDir)
+	raftDir, damaged := filepath.Join(cfg.DataDir, datadir.DirRaft), t.TempDir()
+	check.NoError(t, copyPrivate(damaged, raftDir))
+
+	check.Must(runRecovery(t.Context(), cfg))
+	check.NoError(t, os.RemoveAll(raftDir), copyPrivate(raftDir, damaged))
+
+	check.Must(runRecovery(t.Context(), cfg))
+	s.requireEntries(t, cfg.DataDir, len(s.entries))
+}
+
 // A text is synced with its Raft entry, and reaches the attachment store later.
 func TestRepair_KeepsStagedTextsOfDamagedRaftEntry(t *testing.T) {
 	check.E2E(t)

@@ -51,8 +51,9 @@ func readVersion(ctx context.Context, conn sqlindex.Conn) (version int, err erro
 }
 
 // migrate converts a file of an earlier version in place, and connects to it. A rebuild would send every call to the
-// receiver of [Index.TrackUnsent] again. If the file has no such version, [needsRebuild] is true for the error.
-func (x *Index) migrate(ctx context.Context) error {
+// receiver of [Index.TrackUnsent] again. If the file's version is unknown or above latest, [needsRebuild] is true for the
+// error.
+func (x *Index) migrate(ctx context.Context, latest int) error {
 	x.disconnect()
 	unchecked, err := sqlindex.OpenUnchecked(x.path, busyTimeout)
 	if err != nil {
@@ -66,7 +67,7 @@ func (x *Index) migrate(ctx context.Context) error {
 	if IsDiskError(err) {
 		return err
 	}
-	if version != firstVersion {
+	if version < firstVersion || version > latest {
 		return errors.Join(sqlindex.ErrOtherVersion, err)
 	}
 
@@ -74,6 +75,9 @@ func (x *Index) migrate(ctx context.Context) error {
 		return err
 	}
 	if x.write, err = x.db.Conn(ctx); err != nil {
+		return err
+	}
+	if _, err := x.write.ExecContext(ctx, writerSettings); err != nil {
 		return err
 	}
 	if err := x.transact(ctx, func() error { return x.withWriter(ctx, (*Writer).convertFirstVersion) }); err != nil {

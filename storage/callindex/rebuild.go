@@ -1,6 +1,7 @@
 package callindex
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -65,8 +66,10 @@ func (x *Index) openOrRebuild(ctx context.Context) (err error) {
 
 	if damage := x.damage.Swap(nil); damage != nil && !x.isFileReplaced() {
 		err = *damage
+	} else if sqlindex.HasForeignCheckpoint(x.path) {
+		err = x.migrate(ctx, formVersion)
 	} else if err = x.connect(ctx); needsRebuild(err) {
-		err = x.migrate(ctx)
+		err = x.migrate(ctx, firstVersion)
 	}
 
 	if needsRebuild(err) {
@@ -113,7 +116,7 @@ func (x *Index) salvage(ctx context.Context) error {
 	}
 
 	visit := func(stored sqlitefile.Row) error {
-		if row := x.decodeLogged(stored.Columns); row != nil {
+		if row := x.decodeLogged(stored); row != nil {
 			batch = append(batch, row)
 		}
 		if len(batch) < callsAtATime {
@@ -133,13 +136,20 @@ func (x *Index) salvage(ctx context.Context) error {
 	})
 }
 
-// decodeLogged returns the call of the machine's log in the columns of any table, or nil if they have no intact one.
-func (x *Index) decodeLogged(columns [][]byte) *Row {
+// decodeLogged returns the call of the machine's log in a row of any table, or nil if that has no intact one.
+func (x *Index) decodeLogged(stored sqlitefile.Row) *Row {
 	const callColumn, columnsMin = 4, 10
+	columns := stored.Columns
 	if len(columns) < columnsMin {
 		return nil
 	}
-	if _, err := x.packer.addSum(columns[callColumn]); err != nil {
+	summed, err := x.packer.addSum(columns[callColumn])
+	if err != nil {
+		return nil
+	}
+
+	// An old copy from before the migration has no checksum, so it could be damaged and hide the intact row.
+	if hadSum := bytes.Equal(summed, columns[callColumn]); stored.IsUnlisted && !hadSum {
 		return nil
 	}
 

@@ -70,6 +70,16 @@ func copyOpenFiles(t *testing.T, path string) string {
 	return filepath.Join(dir, filepath.Base(path))
 }
 
+// crashAfterWrite returns the path of a copy of an index whose write-ahead log has a change.
+func crashAfterWrite(t *testing.T, path string) string {
+	t.Helper()
+	index := check.Must(callindex.Open(t.Context(), path))
+	defer index.Close()
+
+	check.NoError(t, index.Write(t.Context(), func(w *callindex.Writer) error { return w.SetCursor("log", "1 moved") }))
+	return copyOpenFiles(t, path)
+}
+
 // 0.1.0 inserts rows without naming their columns.
 func TestCallIndex_KeepsColumnsOfFirstRelease(t *testing.T) {
 	listColumns := func(path string) (tables []string) {
@@ -140,34 +150,39 @@ func TestCallIndex_SurvivesRollbackAfterCrash(t *testing.T) {
 	path := extractCallIndex(t)
 	want := readCallIndex(t, path)
 
-	index := check.Must(callindex.Open(t.Context(), path))
-	check.NoError(t, index.Write(t.Context(), func(w *callindex.Writer) error { return w.SetCursor("log", "1 moved") }))
-	crashed := copyOpenFiles(t, path)
-	check.NoError(t, index.Close())
-
+	crashed := crashAfterWrite(t, path)
 	check.NoError(t, openAsFirstRelease(t, crashed).Close())
 	check.Equal(t, readCallIndex(t, crashed), want)
 }
 
 func TestCallIndex_DetectsDamageFromBeforeRollback(t *testing.T) {
-	path := extractCallIndex(t)
-	calls := readCallIndex(t, path).Calls
-	oldest := calls[len(calls)-1]
-	for _, call := range calls {
-		if slices.Contains(corpus.ReadReports(t).Workstation.OnlyInIndex, call.ID) {
-			oldest = call
+	for _, isCrashed := range []bool{false, true} {
+		path := extractCallIndex(t)
+		calls := readCallIndex(t, path).Calls
+		oldest := calls[len(calls)-1]
+		for _, call := range calls {
+			if slices.Contains(corpus.ReadReports(t).Workstation.OnlyInIndex, call.ID) {
+				oldest = call
+			}
 		}
-	}
 
-	offset := bytes.Index(check.Must(os.ReadFile(path)), []byte(oldest.Command))
-	damage.Flip(path, offset, 0).ApplyTo(t, path)
-	db := openAsFirstRelease(t, path)
-	check.Must(db.ExecContext(t.Context(), `INSERT OR REPLACE INTO places VALUES ('log', '1 moved')`))
-	check.NoError(t, db.Close())
+		// After a crash, 0.1.0 changes the file even if it only reads.
+		statement := `INSERT OR REPLACE INTO places VALUES ('log', '1 moved')`
+		if isCrashed {
+			path = crashAfterWrite(t, path)
+			statement = `SELECT count(*) FROM places`
+		}
 
-	got := readCallIndex(t, path).Calls
-	if len(got) == 0 || slices.ContainsFunc(got, func(call wire.Call) bool { return call.ID == oldest.ID }) {
-		t.Errorf("got the calls %+v, want all but the damaged %s", got, oldest.ID)
+		offset := bytes.Index(check.Must(os.ReadFile(path)), []byte(oldest.Command))
+		damage.Flip(path, offset, 0).ApplyTo(t, path)
+		db := openAsFirstRelease(t, path)
+		check.Must(db.ExecContext(t.Context(), statement))
+		check.NoError(t, db.Close())
+
+		got := readCallIndex(t, path).Calls
+		if len(got) == 0 || slices.ContainsFunc(got, func(call wire.Call) bool { return call.ID == oldest.ID }) {
+			t.Errorf("crashed %t: got the calls %+v, want all but the damaged %s", isCrashed, got, oldest.ID)
+		}
 	}
 }
 

@@ -50,6 +50,31 @@ func TestSalvage_ReadsRowsOfEverySize(t *testing.T) {
 	check.Equal(t, len(check.Must(os.ReadDir(filepath.Dir(path)))), 0)
 }
 
+func TestSalvage_VisitsOldCopiesLastAndMarksThem(t *testing.T) {
+	path := writeTexts(t, "first", "old copy", "gone", "last")
+	db := check.Must(Open(path))
+	check.Must(db.ExecContext(t.Context(), "DELETE FROM t WHERE text = 'gone'; DELETE FROM t WHERE text = 'old copy'"))
+	check.NoError(t, db.Close())
+
+	content := check.Must(os.ReadFile(path))
+	content[strings.Index(string(content), "old copy")] = 'O'
+	check.NoError(t, os.WriteFile(path, content, 0o600))
+
+	var listed []string
+	var hasOldCopy bool
+	visit := func(row sqlitefile.Row) error {
+		text := string(row.Columns[len(row.Columns)-1])
+		if !row.IsUnlisted && !hasOldCopy {
+			listed = append(listed, text)
+		}
+		hasOldCopy = hasOldCopy || text == "Old copy"
+		return nil
+	}
+	check.NoError(t, SetAside(path), Salvage(path, visit, func() error { return nil }))
+	check.Equal(t, listed, []string{"first", "last"})
+	check.Equal(t, hasOldCopy, true)
+}
+
 func TestSalvage_KeepsFileUntilRowsAreStored(t *testing.T) {
 	path := writeTexts(t, "only copy")
 	check.NoError(t, SetAside(path))

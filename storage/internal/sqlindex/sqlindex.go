@@ -36,8 +36,6 @@ func Create(path string) (fs.FileInfo, error) {
 	info, err := file.Stat()
 	if err == nil && info.Size() == 0 {
 		_ = os.Remove(path + suffixSums) // of a file that somebody has deleted
-	} else if err == nil {
-		err = adoptCheckpoint(path)
 	}
 	return info, errors.Join(err, file.Close())
 }

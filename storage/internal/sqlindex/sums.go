@@ -84,19 +84,13 @@ func (f sumsFile) sync() error { return unix.Fsync(f.descriptor) }
 
 func (f sumsFile) close() { _ = unix.Close(f.descriptor) } // what must last is synced before
 
-// adoptCheckpoint renews the checksums if another program has moved the write-ahead log into the database, as bizra
-// 0.1.0 does when it reads the file after a crash. Only such a program deletes the log and leaves its checksums.
-func adoptCheckpoint(path string) error {
+// HasForeignCheckpoint reports whether another program has moved the write-ahead log into the database, as bizra 0.1.0
+// does when it reads the file after a crash. Only such a program deletes the log and leaves its checksums.
+func HasForeignCheckpoint(path string) bool {
+	_, databaseErr := os.Stat(path)
 	_, logErr := os.Stat(path + suffixLog)
 	sums, err := os.Stat(path + suffixLog + suffixSums)
-	if isOrphan := err == nil && sums.Size() > 0 && errors.Is(logErr, fs.ErrNotExist); !isOrphan {
-		return nil
-	}
-
-	if err := AddChecksums(path); err != nil {
-		return err
-	}
-	return os.Remove(path + suffixLog + suffixSums)
+	return errors.Join(databaseErr, err) == nil && sums.Size() > 0 && errors.Is(logErr, fs.ErrNotExist)
 }
 
 // AddChecksums computes the checksums of a database that was written without them, so it hides any damage. The process
