@@ -108,6 +108,16 @@ func (s *Store) Records() iter.Seq2[*LogLine, error] {
 	}
 }
 
+// HasDamagedLine reports whether it finds a line in the log that is not what was written.
+func (s *Store) HasDamagedLine() bool {
+	for line, err := range s.linesBackward {
+		if err == nil && line.IsDamaged {
+			return true
+		}
+	}
+	return false
+}
+
 // ReadLog calls each for at most limit lines after a cursor, in order, and returns the cursor after them. The first
 // cursor is "". If the log no longer has the cursor's line, ReadLog begins again with the oldest one. A line without an
 // ID stands for one that is unreadable or missing.

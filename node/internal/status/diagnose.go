@@ -147,9 +147,13 @@ func (d *diagnosis) checkDuties() {
 	// report those.
 	noKeyHelps := d.Attestation.Evidence || d.awaitsReadmission() || d.Document.EndedBy > 0
 	if why := d.Attestation.Unsigned; why != "" && !noKeyHelps {
+		advice := "Make the key available."
+		if len(d.Voters) > 1 {
+			advice = "Make the key available, or run `bizra region transfer-leader VOTER` to make another voter " +
+				"the leader."
+		}
 		d.add("cannot-sign", wire.SeverityWarning, d.Node+" cannot sign for region "+d.Region,
-			"Proofs are still committed, but attestation is delayed while this node is the leader: "+why+".",
-			"Make the key available, or run `bizra region transfer-leader VOTER` to make another voter the leader.")
+			"Proofs are still committed, but attestation is delayed while this node is the leader: "+why+".", advice)
 	}
 	if p := d.Parent; p != nil && p.Error != "" {
 		d.add("cannot-anchor", wire.SeverityWarning, "Region "+d.Region+" cannot anchor in its parent",

@@ -377,3 +377,18 @@ func TestDiagnose_RatesEveryVotersDiskByUrgency(t *testing.T) {
 		}
 	}
 }
+
+func TestDiagnose_SuggestsTransferOnlyWithAnotherVoter(t *testing.T) {
+	voters := []wire.VoterStatus{{Name: "a-1", Suffrage: "voter"}, {Name: "a-2", Suffrage: "voter"}}
+	for count, want := range map[int]bool{1: false, 2: true} {
+		s := &wire.Status{Region: "a", Node: "a-1", Role: wire.RoleVoter, Ready: true, Voters: voters[:count]}
+		s.Raft.Leader = "a-1"
+		s.Attestation.Unsigned = "the token is locked"
+
+		found := status.Diagnose(s, time.Now())
+		i := slices.IndexFunc(found, func(f wire.Finding) bool { return f.Code == "cannot-sign" })
+		if i < 0 || strings.Contains(found[i].Advice, "transfer-leader") != want {
+			t.Errorf("with %d voters, the findings are %+v; want cannot-sign, with a transfer: %t", count, found, want)
+		}
+	}
+}

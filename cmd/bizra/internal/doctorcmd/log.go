@@ -62,10 +62,33 @@ func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) wire.
 
 	result.Text = format.Count(len(differ), "call does", "calls do") + " not match the ledger: " +
 		strings.Join(list, ", ")
-	result.Advice = "find out who changed " + format.Tilde(home.Dir) + "/" + store.File + ", or check its disk"
-	if result.Severity == wire.SeverityWarning {
-		result.Advice = "unless they were recorded by a former team or reported twice by the agent CLI, " +
-			"someone added them to " + format.Tilde(home.Dir) + "/" + store.File
-	}
+	result.Advice = explainDifferences(home, result.Severity)
 	return result
+}
+
+// explainDifferences names the likely cause of differences between the log and the ledger. Whoever can change the log
+// can also make it look damaged, so damage never rules out tampering.
+func explainDifferences(home *homedir.Home, severity wire.Severity) string {
+	path := format.Tilde(home.Dir) + "/" + store.File
+	switch sign := findSignOfDamage(home); {
+	case sign != "":
+		return "the likely cause is damage to " + path + ", because " + sign + ": check its disk. " +
+			"The ledger is authoritative. If the disk is healthy, the file may have been edited"
+	case severity == wire.SeverityWarning:
+		return "unless they were recorded by a former team or reported twice by the agent CLI, " +
+			"someone added them to " + path
+	default:
+		return "find out who changed " + path + ", or check its disk"
+	}
+}
+
+// findSignOfDamage says what shows that the log was damaged, or returns "".
+func findSignOfDamage(home *homedir.Home) string {
+	if kept, _ := store.DamagedFiles(home.Dir); len(kept) > 0 {
+		return "`bizra up` has repaired it and kept " + format.Tilde(kept[0])
+	}
+	if home.Store.HasDamagedLine() {
+		return "a line fails its checksum"
+	}
+	return ""
 }
