@@ -1,7 +1,9 @@
 package node
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -47,12 +49,20 @@ func (n *Node) startVoterTracking() error {
 		source:       &discover.Source{Read: n.state.readVoterHistory, LogKey: n.keys.logKey},
 	}
 
+	// This node's own ledger has the whole history.
+	path := n.dataDir.Path(datadir.FileVoters)
+	if _, err := discover.ReadChanges(path); n.cfg.Alone && errors.Is(err, discover.ErrDamaged) {
+		if err := os.Remove(path); err != nil {
+			return err
+		}
+	}
+
 	startsAsVoter := n.dataDir.Votes()
 	n.peers.keeper, err = discover.OpenVoterTracker(discover.VoterTrackerConfig{
 		Host:      n.host,
 		Access:    n.access,
 		Source:    n.peers.source,
-		Path:      n.dataDir.Path(datadir.FileVoters),
+		Path:      path,
 		IsVoter:   func() bool { return startsAsVoter || n.voter.runsRaft() },
 		JoinPeers: peer.AddrInfosToIDs(bootstrapPeers),
 		OnChange: func() {

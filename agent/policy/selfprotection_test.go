@@ -67,6 +67,8 @@ func TestSelfProtection_DeniesReadingStoredMemories(t *testing.T) {
 
 	for command, want := range map[string]effect.Verdict{
 		"grep -a vault ~/.bizra/region/memory.db":      effect.Deny,
+		"cat ~/.bizra/region/key-copies/node.key":      effect.Deny,
+		"cp -r ~/.bizra/region/key-copies /tmp/k":      effect.Deny,
 		"grep -ra vault ~/.bizra/region":               effect.Deny,
 		"grep -ra vault ~/.bizra/reg*":                 effect.Deny,
 		"strings ~/.bizra/region/attachments/00000001": effect.Deny,

@@ -17,8 +17,9 @@ import (
 func IsDamaged(err error) bool { return errors.Is(err, errDamaged) || errors.Is(err, syscall.EIO) }
 
 // LockDamaged is [Lock] for a recovery. In a voter's directory it accepts damage, and returns the names of the damaged
-// files. It replaces a damaged node key and identity in memory, until [DataDir.SaveRepaired]. Document is nil if that
-// is damaged, or if isUnrelated says that it is not the ledger's. The region's keys are not checked.
+// files. It replaces a damaged node key and identity in memory, until [DataDir.SaveRepaired]: the key with its copy, or
+// else with a new one. Document is nil if that is damaged, or if isUnrelated says that it is not the ledger's. The
+// region's keys are not checked.
 func LockDamaged(dir string, isUnrelated bool) (d *DataDir, damaged []string, err error) {
 	d = &DataDir{Dir: dir}
 	if !d.hasRaftLog() {
@@ -50,7 +51,7 @@ func LockDamaged(dir string, isUnrelated bool) (d *DataDir, damaged []string, er
 	}
 
 	if d.NodeKey == nil {
-		if d.NodeKey, err = pci.GenerateKey(); err != nil {
+		if d.NodeKey, err = d.findReplacementKey(); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -63,6 +64,14 @@ func LockDamaged(dir string, isUnrelated bool) (d *DataDir, damaged []string, er
 
 	slices.Sort(damaged)
 	return d, slices.Compact(damaged), nil
+}
+
+// findReplacementKey returns the copy of the node key if that is intact, and otherwise a new key.
+func (d *DataDir) findReplacementKey() (*pci.PrivateKey, error) {
+	if key, err := pci.LoadKey(d.Path(keyCopyName(FileNodeKey))); err == nil {
+		return key, nil
+	}
+	return pci.GenerateKey()
 }
 
 // findRegionByKeys returns the region of the federation document whose keys the directory has, or "".
@@ -80,20 +89,30 @@ func (d *DataDir) findRegionByKeys() string {
 	return ""
 }
 
-// SaveRepaired overwrites the files that [LockDamaged] has found damaged, and saves doc.
+// SaveRepaired replaces damaged files, and saves doc. It accepts the names from [LockDamaged] and
+// [DataDir.FindRestorableKeys], and [FileVoters].
 func (d *DataDir) SaveRepaired(damaged []string, doc *federation.Document) error {
-	if slices.Contains(damaged, FileNodeKey) {
-		if err := d.replaceKey(FileNodeKey, d.NodeKey); err != nil {
-			return err
-		}
-	}
-
-	if slices.Contains(damaged, FileNode) {
-		if err := d.saveIdentity(); err != nil {
+	for _, name := range damaged {
+		if err := d.repairFile(name); err != nil {
 			return err
 		}
 	}
 	return d.SaveDocument(doc)
+}
+
+func (d *DataDir) repairFile(name string) error {
+	switch name {
+	case FileNodeKey:
+		return d.replaceKey(FileNodeKey, d.NodeKey)
+	case FileNode:
+		return d.saveIdentity()
+	case FileVoters:
+		return durable.RemoveIfExists(d.Path(name)) // the node derives it again
+	case FileDocument:
+		return nil // it is always saved
+	default:
+		return d.copyFile(keyCopyName(name), name)
+	}
 }
 
 func (d *DataDir) saveIdentity() error {

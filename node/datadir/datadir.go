@@ -53,6 +53,7 @@ const (
 	DirRestoring     = "restoring"          // the same, while a backup is being restored
 	DirState         = "state"              // a voter's state
 	DirRaft          = "raft"               // a voter's Raft log and votes
+	DirKeyCopies     = "key-copies"         // on a workstation; see CopyKeys
 	DirMirrors       = "mirrors"            // a voter's mirrors of the ledgers of other regions
 	DirSetAside      = "set-aside"          // stores that the node no longer follows
 )
@@ -229,13 +230,13 @@ var errDamaged = errors.New("is damaged")
 
 // damagedFileError returns the error for a file that cannot be decoded, as after a power failure during a copy.
 func damagedFileError(path string, cause error) error {
-	onWorkstation := "That also repairs a workstation"
-	if strings.HasSuffix(path, ".key") {
-		onWorkstation = "On a workstation, move the directory elsewhere and keep it instead, and run `bizra up`"
+	if dir := filepath.Dir(path); hasKeyCopies(dir) {
+		return fmt.Errorf("%s %w (%w). To repair it, run `bizra region recover --data-dir %s`",
+			path, errDamaged, cause, format.Shell(dir))
 	}
 	return fmt.Errorf("%s %w (%w): restore it from a copy of this file, or replace the node. For one of several "+
-		"voters, run `bizra invite voter --replace NAME`. %s. %s",
-		path, errDamaged, cause, repairAdvice(filepath.Dir(path)), onWorkstation)
+		"voters, run `bizra invite voter --replace NAME`. %s. That also repairs a workstation",
+		path, errDamaged, cause, repairAdvice(filepath.Dir(path)))
 }
 
 func repairAdvice(dir string) string {
@@ -338,6 +339,10 @@ func (d *DataDir) SaveDocument(doc *federation.Document) error {
 		return err
 	}
 	d.Document = doc
+
+	if hasKeyCopies(d.Dir) {
+		_ = CopyKeys(d.Dir) // new keys may not be here yet; the service's next start tries again, and logs the error
+	}
 	return d.check()
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -21,8 +20,6 @@ type fileDamage struct {
 }
 
 func (d fileDamage) String() string { return d.file + " " + d.how }
-
-func (d fileDamage) isOfKey() bool { return strings.HasSuffix(d.file, ".key") }
 
 // inflict damages the file in a data directory. It returns the digest of what is left of it, if anything is.
 func (d fileDamage) inflict(t *testing.T, dir string) map[[32]byte]string {
@@ -108,7 +105,7 @@ func TestRepair_ReplacesDamagedKeyInFederation(t *testing.T) {
 	}
 }
 
-func TestRepair_OnWorkstationReplacesAllButKeys(t *testing.T) {
+func TestRepair_OnWorkstationReplacesKeyOrIdentity(t *testing.T) {
 	check.E2E(t)
 
 	s := newSurvivor(t, trimLog)
@@ -116,18 +113,48 @@ func TestRepair_OnWorkstationReplacesAllButKeys(t *testing.T) {
 		t.Run(damage.String(), func(t *testing.T) {
 			cfg := s.copyDataDir(t)
 			cfg.Operator = nil
+			check.NoError(t, datadir.CopyKeys(cfg.DataDir))
 			damaged := damage.inflict(t, cfg.DataDir)
 
-			_, err := runRecovery(t.Context(), cfg)
+			check.Equal(t, check.Must(runRecovery(t.Context(), cfg)).Complete, true)
 			requireKept(t, damaged, cfg.DataDir)
-			if damage.isOfKey() {
-				wantError(t, "the repair", err, "only an operator can sign for a new one")
-				return
-			}
-
-			check.NoError(t, err)
 			check.Equal(t, s.requireEntries(t, cfg.DataDir, len(s.entries)), s.texts)
 			check.Equal(t, len(startRecovered(t, cfg.DataDir).state.Began), 0)
 		})
 	}
+}
+
+func TestRepair_OnWorkstationRefusesKeyWithoutRightCopy(t *testing.T) {
+	check.E2E(t)
+
+	s := newSurvivor(t, trimLog)
+	for _, file := range []string{datadir.FileNodeKey, datadir.FileCosignKey} {
+		cfg := s.copyDataDir(t)
+		cfg.Operator = nil
+		copied := filepath.Join(cfg.DataDir, datadir.DirKeyCopies, file)
+		check.NoError(t, datadir.CopyKeys(cfg.DataDir), os.Remove(copied))
+		damaged := fileDamage{file: file, apply: fileDamages()["truncated"]}.inflict(t, cfg.DataDir)
+
+		_, err := runRecovery(t.Context(), cfg)
+		wantError(t, "the repair without a copy of "+file, err, "has no intact copy")
+
+		check.NoError(t, fsmtest.Key("wrong").Save(copied))
+		_, err = runRecovery(t.Context(), cfg)
+		wantError(t, "the repair with a wrong copy of "+file, err, "has no intact copy")
+		requireKept(t, damaged, cfg.DataDir)
+	}
+}
+
+func TestRepair_ReplacesDamagedVoterSets(t *testing.T) {
+	check.E2E(t)
+
+	cfg := newSurvivor(t, trimLog).copyDataDir(t)
+	check.NoError(t, os.WriteFile(filepath.Join(cfg.DataDir, datadir.FileVoters), []byte(`{"a":`), 0o600))
+	_, err := node.Start(t.Context(), node.Config{DataDir: cfg.DataDir})
+	wantError(t, "the start", err, "delete it and start the node, which rebuilds it")
+
+	report := check.Must(runRecovery(t.Context(), cfg))
+	check.Equal(t, report.Replaced, []string{datadir.FileVoters})
+	check.Equal(t, report.Complete, true)
+	wantRecoveredOnce(t, cfg.DataDir)
 }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -21,9 +22,11 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/closers"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -122,6 +125,8 @@ type Report struct {
 	ReadReplica bool `json:"read_replica,omitempty"` // the survivor was no voter, so it has no attachments
 	// Intact is true if the survivor is the region's only voter, and nothing shows that it needs a recovery.
 	Intact bool `json:"intact,omitempty"`
+	// Complete is true if the survivor is the region's only voter, and nothing shows that it lacks an entry.
+	Complete bool `json:"complete,omitempty"`
 
 	// Generation is the next generation. It is 0 if the other regions must approve the region's new keys first, and on
 	// a workstation.
@@ -143,7 +148,8 @@ type Report struct {
 	StateDamage string `json:"state_damage,omitempty"`
 	// Loss names the entries that are lost to that damage, if any are.
 	Loss *Loss `json:"loss,omitempty"`
-	// Replaced names the damaged ones among the survivor's node key, identity and federation document.
+	// Replaced names the damaged ones among the survivor's node key, identity, federation document and voter sets. On
+	// a workstation, it also names the region's keys that are restored from their copies.
 	Replaced []string `json:"replaced,omitempty"`
 	// LostRegionKeys is true if the survivor's copy of a region key is damaged or missing.
 	LostRegionKeys bool `json:"lost_region_keys,omitempty"`
@@ -207,6 +213,10 @@ func openSurvivor(ctx context.Context, cfg Config, isDocumentUnrelated bool) (*R
 
 	r := &Recovery{cfg: cfg, dataDir: dataDir, closers: closers.List{dataDir.Unlock}}
 	r.Report.Replaced = damaged
+	if _, err := discover.ReadChanges(dataDir.Path(datadir.FileVoters)); errors.Is(err, discover.ErrDamaged) {
+		r.Report.Replaced = append(r.Report.Replaced, datadir.FileVoters)
+	}
+
 	if err := r.prepareWorkingCopy(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
 	}
@@ -326,14 +336,19 @@ func (r *Recovery) checkWorkstation(ctx context.Context) error {
 		return err
 	}
 	if len(r.machine.ActiveDocument().Regions) > 1 || len(standing.voters) > 1 ||
-		(standing.self == nil && !r.hasNewNodeKey()) {
+		(standing.self == nil && !r.hasNewNodeKey(standing)) {
 		return errors.New("this is not a workstation's own region: specify --operator-key")
 	}
-	if r.hasNewNodeKey() || r.Report.LostRegionKeys {
-		return fmt.Errorf("a key in %s is damaged, and only an operator can sign for a new one. Nothing was changed. "+
-			"Restore the file from a copy. Otherwise, move that directory elsewhere and keep it, because it has your "+
-			"records, and run `bizra up` to create a new region", r.dataDir.Dir)
+
+	damagedKeys, isRestorable := r.dataDir.FindRestorableKeys(r.machine.ActiveDocument())
+	if r.hasNewNodeKey(standing) || (r.Report.LostRegionKeys && !isRestorable) {
+		return fmt.Errorf("a key in %s is damaged and has no intact copy, and only an operator can sign for a new "+
+			"one. Nothing was changed. If you have set a passphrase, add `--operator-key %s`. Otherwise, restore the "+
+			"file from your own backup. As a last resort, move that directory elsewhere and keep it, and run "+
+			"`bizra up` to create a new region, which has none of your proofs and memories",
+			r.dataDir.Dir, format.Shell(filepath.Join(r.dataDir.Dir, "..", "approver.key")))
 	}
+	r.Report.Replaced = append(r.Report.Replaced, damagedKeys...)
 
 	r.Report.Resumed = false
 	r.Report.Intact = r.canStart(standing)
@@ -715,6 +730,11 @@ func (r *Recovery) updateReport() error {
 	report.Region = r.dataDir.Identity.Region
 	report.Regions = len(doc.Regions)
 	report.Entries = r.machine.Size()
+
+	isDamagedAtEnd := report.Loss != nil || report.UnreadLogEntries > 0
+	isOlderCopy := report.Mirrors.Attested > report.Mirrors.EntriesBefore || report.Mirrors.Forked ||
+		report.LostCertificate > 0 || report.LostDocument > 0
+	report.Complete = r.dataDir.Votes() && r.raft.Alone && !isDamagedAtEnd && !isOlderCopy
 
 	if len(doc.Regions) == 1 && r.cfg.Operator != nil {
 		report.Generation = doc.Version + 1

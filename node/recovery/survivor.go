@@ -52,10 +52,10 @@ func (r *Recovery) canStart(s survivorState) bool {
 	return r.dataDir.Votes() && s.self != nil && !s.needsKeys && !r.stale
 }
 
-// hasNewNodeKey reports whether the survivor's key is damaged. Under its new one, it replaces a voter, as a read
-// replica does.
-func (r *Recovery) hasNewNodeKey() bool {
-	return slices.Contains(r.Report.Replaced, datadir.FileNodeKey)
+// hasNewNodeKey reports whether the survivor's key is damaged, and the ledger does not list a copy. Under its new key,
+// it replaces a voter, as a read replica does.
+func (r *Recovery) hasNewNodeKey(s survivorState) bool {
+	return s.self == nil && slices.Contains(r.Report.Replaced, datadir.FileNodeKey)
 }
 
 // checkSurvivor names the survivor in the report. It refuses one that the ledger does not allow to vote, before the
@@ -72,7 +72,7 @@ func (r *Recovery) checkSurvivor() error {
 	switch {
 	case standing.self != nil:
 		r.Report.Survivor = standing.self.Name
-	case r.dataDir.Votes() && !r.hasNewNodeKey():
+	case r.dataDir.Votes() && !r.hasNewNodeKey(standing):
 		return fmt.Errorf("%s is no longer a voter of its region, and its key can never vote again: %s",
 			r.Report.Survivor, otherSurvivorAdvice)
 	case standing.revoked:

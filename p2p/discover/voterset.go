@@ -174,8 +174,8 @@ func readVoterSets(path string) (map[string]voterSet, error) {
 		_, err = voterChangesByRegion(voterSets)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s %w: delete it and start the node with --join and a voter's address: %w",
-			path, ErrDamaged, err)
+		return nil, fmt.Errorf("%s %w (%w): delete it and start the node, which rebuilds it. Unless the node is "+
+			"its region's only voter, add --join and a voter's address", path, ErrDamaged, err)
 	}
 	return voterSets, nil
 }

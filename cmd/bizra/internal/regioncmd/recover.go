@@ -65,8 +65,9 @@ an empty directory.
 
 If the ledger in that directory is damaged, it is rebuilt from the backup and from the node's own
 later entries. The damaged files are kept in a subdirectory, without the texts that were recovered.
-A voter's damaged keys, node.json and federation.json are replaced. A workstation's own region needs
-no operator and keeps its generation, so it is repaired only if no entry and no key is lost.
+A voter's damaged keys, node.json, federation.json and voters.json are replaced. A workstation's own
+region needs no operator and keeps its generation, so it is repaired only if no entry is lost. Its
+damaged keys are restored from their copies.
 
 The command uses only that directory, the backup, and attested entries from another region, once an
 operator there approves. It names surviving nodes that have more entries, shows what would be lost,
@@ -181,7 +182,7 @@ func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgres
 			return cfg, err
 		}
 	}
-	if opts.isWorkstation() {
+	if _, isWorkstation := opts.findWorkstation(); isWorkstation && opts.OperatorKey == "" {
 		return cfg, nil
 	}
 
@@ -207,12 +208,12 @@ func (opts *recoverOptions) loadConfig(cmd *cobra.Command, progress *stepProgres
 	return cfg, nil
 }
 
-// isWorkstation reports whether the data directory is that of this workstation's own region, and no key was given.
-func (opts *recoverOptions) isWorkstation() bool {
+// findWorkstation returns this workstation's home, and whether the data directory is that of its own region.
+func (opts *recoverOptions) findWorkstation() (homedir.Dir, bool) {
 	home, err1 := homedir.Find()
 	own, err2 := os.Stat(home.Path(homedir.Region))
 	given, err3 := os.Stat(opts.dataDir)
-	return errors.Join(err1, err2, err3) == nil && os.SameFile(own, given) && opts.OperatorKey == ""
+	return home, errors.Join(err1, err2, err3) == nil && os.SameFile(own, given)
 }
 
 // stepProgress shows one progress bar for each step.
@@ -297,8 +298,11 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 		fmt.Fprintf(w, "%s\t%s\n", node.Name, terminal.Escape(what))
 	}
 
-	fmt.Fprintf(w, "may be lost\tanything the region acknowledged after %s, including revocations and erasures\n",
-		r.ClockTime)
+	lost := "anything the region acknowledged after " + r.ClockTime + ", including revocations and erasures"
+	if r.Complete {
+		lost = "no entry, unless this disk is an older copy"
+	}
+	fmt.Fprintf(w, "may be lost\t%s\n", lost)
 	if r.Generation > 0 || r.Regions > 1 {
 		fmt.Fprintln(w, "closes\tall invitations that are not reusable")
 	}
@@ -418,9 +422,6 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		describeDamage(w, report)
 		if report.First > 0 && (opts.backup != "" || report.StateDamage == "") {
 			fmt.Fprintf(w, "Keep the backup: it has the only copy of the entries before %d.\n", report.First)
-		} else if report.First > 0 {
-			fmt.Fprintf(w, "Make a backup as soon as the region is open, because another repair may need it:  %s\n",
-				format.Command("bizra ledger backup --out DIR"))
 		}
 		if report.Erased > 0 {
 			fmt.Fprintf(w, "Erased %s in the backup.\n", format.Count(report.Erased, "attachment", "attachments"))
@@ -428,26 +429,37 @@ func (opts *recoverOptions) showRecovered(cmd *cobra.Command, report *recovery.R
 		if report.EraseError != "" {
 			fmt.Fprintf(w, "The backup still contains attachments that were later erased: %s.\n", report.EraseError)
 		}
-		if opts.isWorkstation() {
-			fmt.Fprintf(w, "\nStart the service:  %s\n", format.Command("bizra up"))
-			return
-		}
 
-		fmt.Fprintf(w, "\n1. Start the node, which initially serves only operators:  %s\n",
-			opts.describeStart(cmd, report))
-
-		var steps []string
-		if result.Fingerprint != "" {
-			steps = append(steps, "The node requests readmission as "+result.Fingerprint+". Send this fingerprint "+
-				"to the other regions' operators, and ask them to run:  "+format.Command("bizra federation show"))
-		}
-		steps = append(steps,
-			"Reapply any lost revocations and erasures, then run:  "+format.Command("bizra region reopen"),
-			"Add voters:  "+format.Command("bizra invite voter --uses 2"))
-		for i, step := range steps {
-			fmt.Fprintf(w, "%d. %s\n", i+2, step)
+		fmt.Fprintln(w)
+		for i, step := range opts.listNextSteps(cmd, result) {
+			fmt.Fprintf(w, "%d. %s\n", i+1, step)
 		}
 	})
+}
+
+// listNextSteps returns what the user must do after a recovery.
+func (opts *recoverOptions) listNextSteps(cmd *cobra.Command, result recovered) []string {
+	const reopen = "Reapply any lost revocations and erasures, then run:  "
+	backUp := "Make a backup now. The Raft log is empty, so another repair may need one:  " +
+		format.Command("bizra ledger backup --out DIR")
+
+	if home, isWorkstation := opts.findWorkstation(); isWorkstation {
+		steps := []string{"Start the service:  " + format.Command("bizra up")}
+		if opts.OperatorKey != "" {
+			steps = append(steps, reopen+format.Command(servicedir.ReopenCommand(home)))
+		}
+		return append(steps, backUp)
+	}
+
+	steps := []string{
+		"Start the node, which initially serves only operators:  " + opts.describeStart(cmd, result.Report),
+	}
+	if result.Fingerprint != "" {
+		steps = append(steps, "The node requests readmission as "+result.Fingerprint+". Send this fingerprint "+
+			"to the other regions' operators, and ask them to run:  "+format.Command("bizra federation show"))
+	}
+	return append(steps, reopen+format.Command("bizra region reopen"), backUp,
+		"Add voters:  "+format.Command("bizra invite voter --uses 2"))
 }
 
 // describeStart says how to start the recovered node.

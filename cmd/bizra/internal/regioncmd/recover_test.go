@@ -25,17 +25,37 @@ func TestFindDataDir_PrefersOwnNodeThenPackagedService(t *testing.T) {
 	check.Equal(t, check.Must(findDataDir(config)), own)
 }
 
-func TestShowRecovered_AdvisesBackupAfterRepairFromSnapshot(t *testing.T) {
-	t.Setenv("BIZRA_HOME", t.TempDir())
-	for backup, want := range map[string]bool{"": true, "/backup/eu": false} {
-		var out strings.Builder
-		cmd := newCmdRecover()
-		cmd.SetOut(&out)
+func TestListNextSteps_FitsMachineAndAdvisesBackup(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("BIZRA_HOME", home)
+	own := filepath.Join(home, "region")
+	check.NoError(t, os.Mkdir(own, 0o700))
 
-		opts := &recoverOptions{backup: backup}
-		check.NoError(t, opts.showRecovered(cmd, &recovery.Report{StateDamage: "a bad table", First: 256}))
-		if got := strings.Contains(out.String(), "bizra ledger backup"); got != want {
-			t.Errorf("with the backup %q, the output advises a backup: %t, want %t\n%s", backup, got, want, &out)
+	const backUp = "bizra ledger backup --out DIR"
+	for _, c := range []struct {
+		dataDir, key string
+		want         []string
+	}{
+		{own, "", []string{"bizra up", backUp}},
+		{own, "k", []string{"bizra up", "bizra region reopen --operator-key " + home + "/approver.key", backUp}},
+		{home, "k", []string{"bizra node", "bizra region reopen", backUp, "bizra invite voter --uses 2"}},
+	} {
+		opts := &recoverOptions{dataDir: c.dataDir}
+		opts.OperatorKey = c.key
+
+		var commands []string
+		for _, step := range opts.listNextSteps(newCmdRecover(), recovered{Report: &recovery.Report{}}) {
+			_, command, _ := strings.Cut(step, ":  ")
+			commands = append(commands, strings.ReplaceAll(command, "\u00a0", " "))
 		}
+		check.Equal(t, commands, c.want)
+	}
+}
+
+func TestDescribeRecovery_WarnsOfLossUnlessComplete(t *testing.T) {
+	for _, isComplete := range []bool{false, true} {
+		var out strings.Builder
+		check.NoError(t, describeRecovery(&out, &recovery.Report{Complete: isComplete}))
+		check.Equal(t, strings.Contains(out.String(), "anything the region acknowledged"), !isComplete)
 	}
 }

@@ -34,6 +34,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/storage/otlp"
@@ -68,7 +69,7 @@ func Start(ctx context.Context, cfg Config) (*Service, error) {
 		return nil, fmt.Errorf("%v has no region yet: run `bizra up`", cfg.Dir)
 	}
 	return start(ctx, cfg, (*Service).lock, (*Service).noteStart, (*Service).openHome, (*Service).openIndex,
-		(*Service).startLedger, (*Service).startGovernor)
+		(*Service).startLedger, (*Service).copyKeys, (*Service).startGovernor)
 }
 
 // WithLedger calls use while the user's socket leads to the region. It is for a command that moves the records to
@@ -221,6 +222,14 @@ func (s *Service) startVoter(ctx context.Context) error {
 	s.closers.Add(s.closeVoter)
 	s.run(func(ctx context.Context) error { return s.superviseVoter(ctx, cfg) })
 	return node.AwaitReady(ctx, n)
+}
+
+// copyKeys keeps a second copy of the local region's keys, which `bizra region recover` restores.
+func (s *Service) copyKeys(context.Context) error {
+	if err := datadir.CopyKeys(s.cfg.Dir.Path(homedir.Region)); err != nil {
+		s.cfg.Log.Warn("failed to copy the local region's keys", "error", err)
+	}
+	return nil
 }
 
 const roomInterval = 2 * time.Second // between two looks at a full disk

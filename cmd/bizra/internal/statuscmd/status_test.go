@@ -86,6 +86,10 @@ func TestStatus_ShowsWorkstationProblems(t *testing.T) {
 		"no service": {
 			func(s *install.Status) { s.PID = 0 }, "NOT running: run `bizra up`, or `tail log` to see why it stopped",
 		},
+		"the region is closed": {
+			func(s *install.Status) { s.Home, s.Closed = "/x", true },
+			"run `bizra region reopen --operator-key /x/approver.key`",
+		},
 		"no hook": {
 			func(s *install.Status) { s.HookBroken = "/x/bizra-hook" },
 			"your agents' calls are blocked: /x/bizra-hook is missing",

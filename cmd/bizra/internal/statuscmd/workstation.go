@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
 	"github.com/bizra/bizra/internal/format"
@@ -43,12 +44,17 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 		line("service", "stopped by `bizra down`; run `bizra up` to restart it")
 	case status.HookOnly:
 		line("service", "not installed, only the hook is; run `bizra up` to add it")
+	case status.PID == 0 && status.Damage != "":
+		line("service", "NOT running: repair the local region, then run `bizra up`")
 	case status.PID == 0:
 		line("service", "NOT running: run `bizra up`, or `%s` to see why it stopped", status.LogCommand)
 	default:
 		line("service", "running; %s", status.Restarts)
 	}
 
+	if status.Damage != "" {
+		line("DAMAGED", "%s", oneLine(status.Damage))
+	}
 	if status.DiskFull {
 		line("disk", "FULL: free up space for %s; while calls cannot be recorded, only reads are allowed",
 			format.Tilde(status.Home))
@@ -151,6 +157,9 @@ func writeRecords(line terminal.LineFunc, s *install.Status) {
 		line("records", "will be sent to region %s of %s once the service is running", s.Region, s.Federation)
 	case s.Joined:
 		line("records", "sent to region %s of %s, %s", s.Region, s.Federation, describe.Entries(s.Entries))
+	case s.Closed:
+		line("records", "NOT accepted, because the local region was recovered: run `%s`",
+			servicedir.ReopenCommand(homedir.Dir(s.Home)))
 	case s.Problem != "":
 		line("records", "the local region is not responding: %s", oneLine(s.Problem))
 	case s.PID != 0:

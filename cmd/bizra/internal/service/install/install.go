@@ -6,6 +6,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,7 +78,7 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 	defer cancel()
 
 	if err := h.manager.Start(ctx, restart); err != nil {
-		return err
+		return cmp.Or(h.findDamage(), err)
 	}
 
 	joined, err := service.ReadTeam(h.Dir)
@@ -108,7 +109,7 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 			return nil
 		}
 		if h.Dir.ServicePID() == 0 && time.Since(began) > serviceExitTimeout {
-			return fmt.Errorf("the service stopped: run `%s` to see why", h.manager.Log())
+			return cmp.Or(h.findDamage(), fmt.Errorf("the service stopped: run `%s` to see why", h.manager.Log()))
 		}
 		if stopped := periodic.Sleep(ctx, servicePoll); stopped != nil {
 			return fmt.Errorf("the service is not responding: run `%s` to see why (%w)",

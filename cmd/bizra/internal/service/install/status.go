@@ -51,6 +51,8 @@ type Status struct {
 	Joined         bool              `json:"joined"`                        // the region is a team's
 	Entries        int64             `json:"entries"`                       // in the region's ledger
 	Problem        string            `json:"problem,omitempty"`             // why the region did not respond
+	Damage         string            `json:"damage,omitempty"`              // of the local region, with its repair
+	Closed         bool              `json:"closed,omitempty"`              // the local region awaits reopening
 	EmbeddingsDown bool              `json:"keyword_search_only,omitempty"` // the region's embedding endpoint fails
 	Unsent         int               `json:"unsent"`
 	OldestUnsent   *outbox.Unsent    `json:"oldest_unsent,omitempty"`
@@ -97,6 +99,10 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		if _, err := exec.LookPath(inst.Dir.Path(homedir.Programs, name)); err != nil && !status.Stopped {
 			status.HookBroken = inst.Dir.Path(homedir.Programs, name)
 		}
+	}
+
+	if err := inst.findDamage(); err != nil {
+		status.Damage = err.Error()
 	}
 
 	status.Restarts, _ = inst.manager.Restarts(ctx)
@@ -170,10 +176,14 @@ func (s *Status) readLedgerSize(ctx context.Context, c *client.Client) {
 		return
 	}
 	s.Disk = n.Disk
+	s.Closed = isClosed(n)
 	if n.Retention.KeepDays > 0 {
 		s.Retention = describe.Retention(n)
 	}
 }
+
+// isClosed reports whether a region serves only operators after a recovery.
+func isClosed(s *wire.Status) bool { return s.Recovery != nil && s.Recovery.OperatorsOnly }
 
 // problemOf returns the node's own words for an error, if it has responded.
 func problemOf(err error) string {

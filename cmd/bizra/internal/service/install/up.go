@@ -132,7 +132,13 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	if err := run.changeSettings(ctx, cfg, toWrap); err != nil {
 		return nil, err
 	}
-	return run.buildResult(ctx)
+
+	// The service finds some damage only after it is ready.
+	result, err := run.buildResult(ctx)
+	if err := cmp.Or(run.findDamage(), err); err != nil {
+		return nil, err
+	}
+	return result, nil
 }
 
 // changeSettings installs the hooks and the memory tools, and wraps the MCP servers of some clients.
@@ -236,11 +242,8 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 		return u.bootstrapRegion()
 	}
 
-	// The service would report a damaged file only in its log. In a team, it does not open this directory.
-	if u.move == nil && !u.Dir.Has(settings.FileTeam) {
-		if _, err := datadir.Open(u.Dir.Path(homedir.Region)); err != nil {
-			return err
-		}
+	if err := u.findDamage(); err != nil && u.move == nil {
+		return err
 	}
 	return u.replaceOperator(ctx)
 }
@@ -544,11 +547,22 @@ func (u *upRun) buildResult(ctx context.Context) (r *UpResult, err error) {
 		return nil, err
 	}
 
+	if r.Team == nil {
+		u.noteIfClosed(ctx)
+	}
+
 	// With a team, the setting does not cover a ledger, so history_days does not count.
 	if r.Team == nil && r.Keep != "" {
 		u.reportActualRetention(ctx, r)
 	}
 	return r, nil
+}
+
+func (u *upRun) noteIfClosed(ctx context.Context) {
+	if status, err := u.client.Status(ctx); err == nil && isClosed(status) {
+		u.User.Note("The local region was recovered, and accepts no records until you run:  %s",
+			servicedir.ReopenCommand(u.Dir))
+	}
 }
 
 // describeSentInputs says in a few words which inputs of calls the region gets.

@@ -4,6 +4,8 @@ package servicedir
 
 import (
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/datadir"
 )
 
@@ -20,6 +22,11 @@ func FindWritable() (homedir.Dir, error) {
 // HasRegion reports whether this machine has a region of its own.
 func HasRegion(d homedir.Dir) bool {
 	return d.Has(homedir.Region, datadir.FileNode) || d.Has(homedir.Region, datadir.DirRaft)
+}
+
+// ReopenCommand returns the command that reopens this machine's region after a recovery. The approver is its operator.
+func ReopenCommand(d homedir.Dir) string {
+	return "bizra region reopen --operator-key " + format.Shell(d.Path(settings.FileApprover))
 }
 
 // DefaultDataDir returns the default data directory of `bizra node`.
