@@ -201,7 +201,12 @@ func TestAmount(t *testing.T) {
 	const invalid = -1
 	for args, want := range map[string]int64{
 		`{"a":0}`: 0, `{"a":1.1}`: 1_100_000, `{"a":19.99}`: 19_990_000, `{"a":1e-9}`: 1, `{"a":1e9}`: 1e15,
-		`{}`: invalid, `{"a":-1e-9}`: invalid, `{"a":"1"}`: invalid, `{"a":1,"A":9}`: invalid, `{"a":1000000001}`: invalid,
+		`{}`: invalid, `{"a":-1e-9}`: invalid, `{"a":true}`: invalid, `{"a":1,"A":9}`: invalid, `{"a":1000000001}`: invalid,
+
+		`{"a":"900"}`: 900_000_000, `{"a":"19.99"}`: 19_990_000, `{"a":"020.500"}`: 20_500_000, `{"a":"0.0000001"}`: 1,
+		`{"a":"-1"}`: invalid, `{"a":"1,200.00"}`: invalid, `{"a":"1.200,00"}`: invalid, `{"a":"$9"}`: invalid,
+		`{"a":"9e2"}`: invalid, `{"a":" 9"}`: invalid, `{"a":"9\n"}`: invalid, `{"a":""}`: invalid, `{"a":"NaN"}`: invalid,
+		`{"a":"0x10"}`: invalid, `{"a":"1000000001"}`: invalid, `{"a":"1.0000000000000001"}`: invalid,
 	} {
 		got, err := Amount(mustParse(t, args), "a")
 		if err != nil {

@@ -227,17 +227,22 @@ func Keep(args pci.Value, names []string) pci.Value {
 	return kept
 }
 
-// Amount returns an argument in millionths, for a limit. It rounds up, so that many tiny amounts are not free. The
-// error says why the argument is no number from 0 to [effect.AmountMax].
+// Amount returns an argument in millionths, for a limit. It reads a string as double() does. It rounds up, so that many
+// tiny amounts are not free. The error says why the argument is no number from 0 to [effect.AmountMax].
 func Amount(args pci.Value, name string) (int64, error) {
 	value := objectOf(fieldsNamed(args, name)).Get(types.String(name))
 	if err, failed := value.(*types.Err); failed {
 		return 0, err
 	}
 
+	if value.Type() == types.StringType {
+		value = convertToDouble(value)
+	}
+
 	number, isNumber := value.(types.Double)
 	if !isNumber || number < 0 || number > effect.AmountMax/effect.AmountUnit {
-		return 0, fmt.Errorf("%s must be a number between 0 and %s", name, effect.FormatAmount(effect.AmountMax))
+		return 0, fmt.Errorf("%s must be a number between 0 and %s, such as 19.99",
+			name, effect.FormatAmount(effect.AmountMax))
 	}
 
 	millionths := math.Round(float64(number) * effect.AmountUnit)

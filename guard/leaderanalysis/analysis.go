@@ -21,9 +21,9 @@ import (
 
 // codeVersion identifies the behavior of the analysis's code. Increment it with every change that can alter a result,
 // including changes to the guard or a library. Otherwise auditors will attribute the difference to a dishonest leader.
-const codeVersion = "2"
+const codeVersion = "3"
 
-// GuardVersion identifies the behavior of the analysis, such as "2-3fa2c81d09be". Its second part changes by itself
+// GuardVersion identifies the behavior of the analysis, such as "3-3fa2c81d09be". Its second part changes by itself
 // with the guard's tables and secret patterns.
 func GuardVersion() string { return codeVersion + "-" + guard.TablesDigest() }
 

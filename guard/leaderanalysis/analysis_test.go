@@ -206,7 +206,7 @@ func TestAnalyze_EvaluatesConditionsAndAmounts(t *testing.T) {
 	for fields, want := range map[string]string{
 		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`: "[{amount 5000000}] [large late order] []",
 		`"input":{"amount":900},"effects":[]`:          "[{amount 900000000}] [late order] [large]",
-		`"input":{"amount":"5"}`:                       "[{amount -1}] [late order] [large]",
+		`"input":{"amount":"5"}`:                       "[{amount 5000000}] [late order] [large]",
 		`"input":{"amount":5,"Amount":900}`:            "[{amount -1}] [late] [large order]",
 		`"input":{"amount":5},"amounts":{"fee":1}`:     "[{amount 5000000} {fee -1}] [large late order] []",
 		`"input":{"amount":900,"dry":true}`:            "[] [] []",
@@ -326,7 +326,7 @@ func TestAnalyze_YieldsBetweenOperands(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "671137c8fe180c92", "2": "671137c8fe180c92"}
+	golden := map[string]string{"1": "671137c8fe180c92", "2": "671137c8fe180c92", "3": "59c43dc70484d127"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()

@@ -58,6 +58,10 @@ func (e *Engine) Replay(
 
 	_, hasDirectories := signed.jsonOf(signed.dirs)
 	repeated := e.Analyze(policy, data, attachments, signedMicros, nil)
+	if !countsStrings(recorded.Guard) {
+		invalidateStringAmounts(repeated, signed)
+	}
+
 	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {
 	case factsOf(repeated) == factsOf(recorded):
@@ -74,6 +78,23 @@ func (e *Engine) Replay(
 
 	return "", fmt.Errorf("%w: the entry has %.600s, but the input yields %.600s",
 		ErrDiffers, factsOf(recorded), factsOf(repeated))
+}
+
+// countsStrings reports whether a guard version reads an amount in a string.
+func countsStrings(version string) bool {
+	return !strings.HasPrefix(version, "1-") && !strings.HasPrefix(version, "2-")
+}
+
+// invalidateStringAmounts turns an analysis into that of a guard for which a string is no amount. A leader gains
+// nothing by naming such a version, because an invalid amount exceeds every limit.
+func invalidateStringAmounts(analysis *outcome.Analysis, signed *step) {
+	text, _ := signed.jsonOf(signed.input)
+	args, _ := parse(text) // the amounts of an unreadable input are invalid already
+	for i, amount := range analysis.Amounts {
+		if args.Kind() == pci.StringKind || args.At(amount.Argument).Kind() == pci.StringKind {
+			analysis.Amounts[i].Millionths = outcome.InvalidAmount
+		}
+	}
 }
 
 // commonPart returns an analysis without the conditions and amounts that another one lacks. The rules choose which of

@@ -51,3 +51,20 @@ func TestReplay(t *testing.T) {
 		}
 	}
 }
+
+func TestReplay_ConfirmsStringAmountOfEarlierGuard(t *testing.T) {
+	policy := refundPolicy()
+	for _, input := range []string{`{"amount":"900"}`, `@0`} {
+		data, attachments := stepOf(t, `"tool":"settle","input":`+input, `{"amount":"900"}`)
+		recorded := New(policy).Analyze(data, attachments, noon)
+		recorded.Amounts[0].Millionths = outcome.InvalidAmount
+		if _, err := NewEngine().Replay(policy, data, attachments, noon, recorded); !errors.Is(err, ErrDiffers) {
+			t.Errorf("%s: this guard did not count the string: got %v, want %v", input, err, ErrDiffers)
+		}
+
+		recorded.Guard = "1-3fa2c81d09be"
+		if got, err := NewEngine().Replay(policy, data, attachments, noon, recorded); got != Confirmed {
+			t.Errorf("%s: 0.1.0 did not count the string: got %q and %v, want it confirmed", input, got, err)
+		}
+	}
+}
