@@ -35,6 +35,8 @@ type Case struct {
 	Context pci.Value // an object
 	Session string
 	At      time.Time
+
+	Approved bool // if the call requires approval, it gets it and runs
 }
 
 var errNoCases = errors.New("no cases found: put them in files named *.yaml or *.yml")
@@ -104,7 +106,7 @@ func ParseCases(file string, data []byte) ([]Case, error) {
 func (r *reader) readCase(n *node, path string) Case {
 	testCase := Case{Line: n.pos.line}
 	m := r.asMapping(n, path, "name", "expect", "rule", "tool", "args", "command", "effects",
-		"agent", "owner", "teams", "context", "session", "at")
+		"agent", "owner", "teams", "context", "session", "at", "approved")
 	if m == nil {
 		return testCase
 	}
@@ -125,6 +127,7 @@ func (r *reader) readCase(n *node, path string) Case {
 	testCase.Context = m.readJSONObject("context")
 	m.readString("session", &testCase.Session, PatternBytesMax)
 	testCase.At = m.readCaseTime()
+	m.readBool("approved", &testCase.Approved)
 	return testCase
 }
 

@@ -67,27 +67,52 @@ func (ps Problems) firstErr() error {
 
 type position struct{ line, column int }
 
-// Source is the original text of a constitution or layer. It maps problems that other packages find in the rules to
-// source positions.
-type Source struct{ rules []*node }
+// Source is the original text of a constitution or layer. It maps problems that other packages find to source
+// positions. The zero value has no positions.
+type Source struct {
+	root  *node
+	rules []*node
+}
 
-// ReadSource reads a constitution or a layer of additional rules, and keeps only the rules' source positions, for
-// [Source.Problem]. If data is invalid, the result has no rules.
-func ReadSource(data []byte) Source {
+// ReadSource reads the source positions of a constitution or a layer of additional rules. If data is invalid, the
+// result has no rules.
+func ReadSource(data []byte) (source Source) {
 	if root, problems := parseYAMLOrJSON(data); len(problems) == 0 {
+		source.root = root
 		if rules := (&mapping{n: root}).get("rules"); rules != nil {
-			return Source{rules: rules.values}
+			source.rules = rules.values
 		}
 	}
-	return Source{}
+	return source
 }
 
 // Rules returns the number of rules in the source. In the parsed constitution, they precede any inherited rules.
 func (s Source) Rules() int { return len(s.rules) }
 
-// Problem returns a problem positioned at the given field of a rule. The rule index must be less than [Source.Rules].
+// Problem returns a problem positioned at the given field of a rule.
 func (s Source) Problem(rule int, field, message string) Problem {
-	m := &mapping{n: s.rules[rule], path: fmt.Sprintf("rules[%d]", rule)}
-	at := cmp.Or(m.get(field), m.n).pos
-	return Problem{Line: at.line, Column: at.column, Path: m.fieldPath(field), Message: message}
+	var start *node
+	if rule < len(s.rules) {
+		start = s.rules[rule]
+	}
+
+	at := findPosition(start, field)
+	return Problem{Line: at.line, Column: at.column, Path: fmt.Sprintf("rules[%d].%s", rule, field), Message: message}
+}
+
+// ProblemAt returns a problem positioned at a nested field of the document, such as "tools", "refund".
+func (s Source) ProblemAt(message string, fields ...string) Problem {
+	at := findPosition(s.root, fields...)
+	return Problem{Line: at.line, Column: at.column, Path: strings.Join(fields, "."), Message: message}
+}
+
+// findPosition returns the position of a nested field, or of the innermost one that exists. n may be nil.
+func findPosition(n *node, fields ...string) position {
+	if n == nil {
+		return position{}
+	}
+	for _, field := range fields {
+		n = cmp.Or((&mapping{n: n}).get(field), n)
+	}
+	return n.pos
 }

@@ -99,9 +99,7 @@ func Check(text string) (Uses, error) {
 
 	// If it is false although no variable can be read, it depends on none.
 	blind := cache.Begin(&Facts{})
-	for _, name := range condition.uses.Variables {
-		blind.variables.known[name] = types.NewErr("unknown")
-	}
+	blind.Hide(condition.uses.Variables...)
 	holds, _ := blind.Evaluate(text)
 
 	uses := condition.uses

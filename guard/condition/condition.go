@@ -114,6 +114,13 @@ func (c *Cache) Begin(facts *Facts) *Evaluation {
 	return &Evaluation{cache: c, variables: variables{facts: facts, known: map[string]ref.Val{}}}
 }
 
+// Hide makes it an error to read some variables. A result without an error then holds whatever their values are.
+func (e *Evaluation) Hide(variables ...string) {
+	for _, name := range variables {
+		e.variables.known[name] = types.NewErr("unknown")
+	}
+}
+
 // Evaluate reports whether a condition is true. With an error it returns true too, so that the rule applies. The error
 // may be [ErrCost], and may quote a value of the call.
 func (e *Evaluation) Evaluate(text string) (bool, error) {

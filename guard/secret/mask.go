@@ -15,7 +15,7 @@ import (
 
 const (
 	hidden     = "…"
-	hiddenText = "(hidden: too many credentials to mask)"
+	HiddenText = "(hidden: too many credentials to mask)" // replaces a whole text; see [Mask]
 )
 
 // span is a part of a text to hide. Its first keep characters stay visible.
@@ -29,7 +29,7 @@ func Mask(text string) string {
 	hits, foundAll := locate(text)
 	inOptions, foundAllOptions := findPassed(text)
 	if !foundAll || !foundAllOptions {
-		return hiddenText
+		return HiddenText
 	}
 
 	var spans []span

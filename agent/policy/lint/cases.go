@@ -15,7 +15,7 @@ import (
 )
 
 // Simulation decides about example calls, one after the other. An allowed call counts toward limits, and later calls of
-// its session see it in `earlier`. A call that waits has not run.
+// its session see it in `earlier`. A held call runs only if its case approves it.
 type Simulation struct {
 	evaluator *policy.Evaluator
 	rules     []effect.Rule
@@ -81,7 +81,7 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 	} else {
 		ruled = r.evaluator.Simulate(call, env)
 	}
-	if ruled.Verdict != effect.Allow {
+	if !runs(one, &ruled) {
 		return ruled, nil
 	}
 
@@ -91,6 +91,11 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 	}
 	r.earlier[session] = append(r.earlier[session], r.evaluator.ToEarlierCall(call, one.At))
 	return ruled, nil
+}
+
+// runs reports whether the call of a case is allowed, or is held and approved.
+func runs(one *constitution.Case, ruled *policy.Ruling) bool {
+	return ruled.Verdict == effect.Allow || (ruled.Verdict == effect.Ask && one.Approved)
 }
 
 // evaluateEffects decides as a region does about a proof that has nothing but effects. No condition clears that.
@@ -147,7 +152,8 @@ func (f *File) Test(cases []constitution.Case, dir, own string) (*CaseReport, er
 
 		decided[ruled.Rule] = true
 		_, withoutLayer := effect.SplitName(ruled.Rule)
-		if ruled.Verdict != one.Expect || !slices.Contains([]string{"", ruled.Rule, withoutLayer}, one.Rule) {
+		isExpected := ruled.Verdict == one.Expect || (one.Expect == effect.Allow && runs(one, &ruled))
+		if !isExpected || !slices.Contains([]string{"", ruled.Rule, withoutLayer}, one.Rule) {
 			report.Failed = append(report.Failed, newFailedCase(one, &ruled))
 		}
 	}

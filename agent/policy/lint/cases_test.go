@@ -110,3 +110,23 @@ func TestCases_ExplainFailedCondition(t *testing.T) {
 		t.Errorf("got %v, want one failure that names the missing argument", got)
 	}
 }
+
+func TestCases_CountApprovedCall(t *testing.T) {
+	file := mustRead(t, `rules:
+  - {name: each, ask: {tool: refund}}
+  - {name: total, deny: {tool: refund}, above: {sum: amount, limit: 1000, per: day}}
+  - {name: after, deny: {tool: close}, when: 'earlier.exists(c, c.tool == "refund")'}`)
+	cases := parseCases(t, "cases", `
+- {expect: ask, tool: refund, args: {amount: 900}}
+- {expect: allow, tool: close}
+- {expect: ask, tool: refund, args: {amount: 500}, approved: true}
+- {expect: allow, tool: refund, args: {amount: "400"}, approved: true}
+- {expect: deny, tool: close}
+- {expect: deny, tool: refund, args: {amount: 101}, approved: true}
+- {expect: ask, tool: refund, args: {amount: 100}}
+- {expect: allow, tool: refund, args: {amount: 101}, approved: true}`)
+
+	if got := runCases(t, file, cases).Failed; len(got) != 1 || got[0].Line != 9 {
+		t.Errorf("got %v, want only the last case to fail, because no approval overrides a denial", got)
+	}
+}

@@ -10,12 +10,14 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The ledger has no arguments, so a rule applies to a recorded call, or does not, or may. A policy thus has a mildest
-// and a strictest possible verdict, and a change is certain only if these are equal under both policies.
+// A region lacks some facts, such as private arguments, so a rule applies to a recorded call, or does not, or may. A
+// policy thus has a mildest and a strictest possible verdict, and a change is certain only if these are equal under
+// both policies.
 
 // The values of [Change.Unknown].
 const (
@@ -29,42 +31,29 @@ const (
 // comparison evaluates recorded calls by two policies, in the order of the ledger.
 type comparison struct {
 	was, now  *side
-	agents    map[string]*effect.Who
 	changedAt int64 // see [findLastPolicyChange]
 }
 
 func newComparison(run *DryRun, changedAt int64) *comparison {
-	agents := map[string]*effect.Who{}
-	for i := range run.Agents {
-		agents[run.Agents[i].AgentID] = run.Agents[i].Who()
-	}
 	return &comparison{
 		was:       newSide(run.Active, run.Active),
 		now:       newSide(run.Next, run.Active),
-		agents:    agents,
 		changedAt: changedAt,
 	}
 }
 
-// recordedCall is a call in the ledger.
-type recordedCall struct {
-	*wire.Call
-	who     *effect.Who // nil if the registry no longer has its agent
-	current bool        // the region evaluated it under the active rules
-}
-
 // compareCall returns how the decision about the next call changes, or nil if it certainly stays.
-func (c *comparison) compareCall(call *wire.Call) *Change {
-	past := recordedCall{Call: call, who: c.agents[call.AgentID], current: call.Number > c.changedAt}
-	change := compareHits(c.was.evaluate(past), c.now.evaluate(past))
+func (c *comparison) compareCall(call recordedCall) *Change {
+	call.current = call.Number > c.changedAt
+	change := compareHits(c.was.evaluate(call), c.now.evaluate(call))
 	if change == nil {
 		return nil
 	}
 
 	change.Tool = call.Tool
 	change.Agent = call.AgentID
-	if past.who != nil {
-		change.Agent = cmp.Or(past.who.Name, call.AgentID)
+	if call.who != nil {
+		change.Agent = cmp.Or(call.who.Name, call.AgentID)
 	}
 	return change
 }
@@ -198,6 +187,7 @@ type side struct {
 
 type sideRule struct {
 	effect.Rule
+	condition     recordedCondition
 	terms         [sha256.Size]byte
 	relabeled     bool // one of its labels has other patterns than in the active policy
 	sameCondition bool // as the active rule of this name
@@ -220,6 +210,7 @@ func newSide(policy, active *settings.Policy) *side {
 		hasCondition := func(old effect.Rule) bool { return old.When == rule.When }
 		one := sideRule{
 			Rule:          rule,
+			condition:     newRecordedCondition(rule.When.Text),
 			relabeled:     slices.ContainsFunc(rule.Match.Label, isRelabeled),
 			sameCondition: slices.ContainsFunc(active.Rules, hasCondition),
 			otherHistory:  len(uses.Kept) > 0 && !keepsSame,
@@ -262,8 +253,8 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: call.Tool, Effects: call.Effects})
 	for _, i := range selected.AuditRules {
 		rule := &s.rules[i]
-		wasCleared := slices.Contains(call.Cleared, rule.When.ID) || slices.Contains(call.ClaimedCleared, rule.When.ID)
-		if !rule.otherHistory && rule.When.Text != "" && wasCleared {
+		holds, isKnown := rule.evaluateCondition(call)
+		if !holds {
 			continue
 		}
 
@@ -271,7 +262,7 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 		if slices.Contains(selected.Guessed, i) {
 			one.verdict = effect.Ask
 		}
-		one.unknown = rule.uncertainty(call, redeclared)
+		one.unknown = rule.uncertainty(call, redeclared, isKnown)
 		if !rule.Above.IsSet() || s.mayExceed(&rule.Rule, call, &one, costs) {
 			hits = append(hits, one)
 		}
@@ -300,12 +291,27 @@ func findConflicts(hits []hit) (denials []hit) {
 	return denials
 }
 
-// uncertainty returns what the ledger does not tell about a call that the rule may select, or "".
-func (r *sideRule) uncertainty(call recordedCall, redeclared bool) string {
+// evaluateCondition reports whether the rule's condition may hold for a call, and whether that is certain. It prefers
+// the recorded result, which rests on all facts of the call.
+func (r *sideRule) evaluateCondition(call recordedCall) (holds, isKnown bool) {
 	// A proof lists only false conditions. A true one shows in that its rule has decided, or would have in audit mode.
+	wasCleared := slices.Contains(call.Cleared, r.When.ID) || slices.Contains(call.ClaimedCleared, r.When.ID)
 	applied := call.Rule == r.Name || slices.Contains(call.AuditRules, r.Name)
-	knownTrue := applied && call.current && r.sameCondition && !r.otherHistory
 
+	switch {
+	case r.When.Text == "":
+		return true, true
+	case wasCleared && !r.otherHistory:
+		return false, true
+	case applied && call.current && r.sameCondition && !r.otherHistory:
+		return true, true
+	default:
+		return r.condition.evaluate(call)
+	}
+}
+
+// uncertainty returns what the ledger does not tell about a call that the rule may select, or "".
+func (r *sideRule) uncertainty(call recordedCall, redeclared, knowsCondition bool) string {
 	switch {
 	case redeclared && r.Match.NamesEffects():
 		return unknownDeclaration
@@ -313,7 +319,7 @@ func (r *sideRule) uncertainty(call recordedCall, redeclared bool) string {
 		return unknownLabel
 	case call.who == nil && SelectsAgents(r.Rule):
 		return unknownAgent
-	case r.When.Text != "" && !knownTrue:
+	case !knowsCondition:
 		return unknownCondition
 	default:
 		return ""
@@ -322,8 +328,17 @@ func (r *sideRule) uncertainty(call recordedCall, redeclared bool) string {
 
 // mayExceed reports whether a call may be above a rule's limit. It completes the hit, and adds to the call's costs.
 func (s *side) mayExceed(rule *effect.Rule, call recordedCall, one *hit, costs map[window]usage) bool {
+	amount, known := amountOf(rule, call.Amounts)
+	if !known && call.showsArgument(rule.Above.Sum) {
+		var err error
+		if amount, err = condition.Amount(call.args, rule.Above.Sum); err != nil {
+			return true // it exceeds every limit, and adds nothing
+		}
+		known = true
+	}
+
 	cost := usage{most: beyondLimits}
-	if amount, known := amountOf(rule, call.Amounts); known {
+	if known {
 		cost = usage{least: amount, most: amount}
 	}
 	if one.unknown != "" {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -24,6 +25,7 @@ type DryRun struct {
 	Active, Next *settings.Policy
 	Agents       []wire.Agent
 	Since, Until time.Time
+	Survey       *Survey // also sees the calls; may be nil
 }
 
 // Impact is the result of a [DryRun].
@@ -32,6 +34,8 @@ type Impact struct {
 	Changed int      `json:"changed"`
 	Unknown int      `json:"unknown"`
 	Changes []Change `json:"changes"` // the certain ones first, and then by their number of calls
+
+	Warnings constitution.Problems `json:"warnings,omitempty"` // see [Survey.Warnings]
 }
 
 // Change counts the calls of an agent and a tool whose decision a rule changes, or may change.
@@ -59,6 +63,7 @@ func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 	}
 
 	compared := newComparison(d, changedAt)
+	agents := indexAgents(d.Agents)
 	impact := &Impact{Changes: []Change{}}
 	rows := map[Change]int{}
 
@@ -72,7 +77,12 @@ func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 		}
 
 		for _, call := range slices.DeleteFunc(page.Calls, isExcludedFromDryRun) {
-			change := compared.compareCall(&call)
+			past := newRecordedCall(&call, agents)
+			if d.Survey != nil {
+				d.Survey.addCall(past)
+			}
+
+			change := compared.compareCall(past)
 			if !parseTime(call.At).Before(d.Since) {
 				impact.addCall(change, call.ID, rows)
 			}
@@ -87,6 +97,9 @@ func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
 	slices.SortStableFunc(impact.Changes, func(a, b Change) int {
 		return cmp.Or(cmp.Compare(a.Unknown, b.Unknown), b.Calls-a.Calls)
 	})
+	if d.Survey != nil {
+		impact.Warnings = d.Survey.Warnings()
+	}
 	return impact, nil
 }
 

@@ -63,6 +63,7 @@ func TestDryRun(t *testing.T) {
 	pays := func(n int64, verdict outcome.Verdict) wire.Call {
 		return wire.Call{Amounts: map[string]int64{"n": n * effect.AmountUnit}, Verdict: verdict, Approver: string(verdict)}
 	}
+	with := func(arguments string) wire.Call { return wire.Call{Arguments: arguments} }
 	const upTo10 = "{tool: t}, above: {sum: n, limit: 10, per: day}"
 	const asks = "ask: {tool: t}"
 	labeled := rule("deny: {does: write, label: l}")
@@ -98,6 +99,57 @@ func TestDryRun(t *testing.T) {
 			"1 a s >condition",
 		},
 		{"a new condition", "", rule(large), fakeLedger{{}, {Tool: "u"}}, "1 a r >condition"},
+		{
+			"a condition on arguments", "", rule(large),
+			fakeLedger{with(`{"n":1}`), with(`{"n":2}`), with(`{"n":"0"}`), with(`{"m":0}`), {InputDigest: "ab"}},
+			"4 a r allow>deny",
+		},
+		{
+			"arguments that the region lacks", "", rule(large),
+			fakeLedger{
+				{ArgumentsState: wire.ArgumentsErased, InputDigest: "ab"}, {ArgumentsState: wire.ArgumentsPrivate},
+				{Arguments: `"n"`, ArgumentsInvalid: true}, with(`{"n":"…"}`), with(`{"n":"\u2026"}`),
+				{Arguments: `{"a":1,"…":"9 more"}`, ArgumentsTruncated: true},
+			},
+			"6 a r >condition",
+		},
+		{
+			"another argument is masked", "", rule(large),
+			fakeLedger{with(`{"n":2,"token":"…"}`), with(`{"n":1,"token":"…"}`)},
+			"1 a r allow>deny",
+		},
+		{
+			"masked texts", "", rule(`deny: {tool: t}, when: '"x" in texts'`),
+			fakeLedger{with(`{"a":"…"}`), with(`{"a":"x"}`), with(`{"a":"y"}`)},
+			"1 a r allow>deny; 1 a r >condition",
+		},
+		{
+			"a command", "", rule(`deny: {tool: Bash}, when: 'args.command == "ls" && !has(args.cwd)'}, ` +
+				`{name: s, ask: {tool: Bash}, when: has(args.timeout)`),
+			fakeLedger{{Tool: "Bash", Command: "ls"}, {Tool: "Bash", Command: "pwd"}},
+			"1 a r allow>deny; 1 a s >condition",
+		},
+		{
+			"the context", "", rule("deny: {tool: t}, when: context.user != 'a'"),
+			fakeLedger{{Context: `{"user":"a"}`}, {Context: `{"user":"b"}`}, {Context: `{"user":"…"}`}, {}},
+			"1 a r allow>deny; 2 a r >condition",
+		},
+		{
+			"earlier calls", "", rule("deny: {tool: t}, when: args.n > 1 && size(earlier) == 0"),
+			fakeLedger{with(`{"n":1}`), with(`{"n":2}`)},
+			"1 a r >condition",
+		},
+		{"the time", "", rule("deny: {tool: t}, when: now.getHours() > 12"), fakeLedger{{}, {At: "13:00"}}, "1 a r allow>deny"},
+		{
+			"a lower threshold", rule(large + "00"), rule(large + "0"),
+			fakeLedger{with(`{"n":5}`), with(`{"n":50}`), with(`{"n":500}`)},
+			"1 a r allow>deny",
+		},
+		{
+			"a new sum", "", rule("deny: " + upTo10),
+			fakeLedger{with(`{"n":6}`), with(`{"n":"6"}`), with(`{"m":1}`), with(`{"n":"4"}`)},
+			"2 a r allow>deny",
+		},
 		{"an unchanged condition", rule(large), rule(large + ", message: No."), fakeLedger{{}, small}, ""},
 		{"a changed condition", rule(large), rule(large + "0"), fakeLedger{small, {Rule: "r"}}, "2 a r >condition"},
 		{

@@ -28,8 +28,8 @@ type File struct {
 	source constitution.Source
 }
 
-// Read parses the file of a layer, and compiles its conditions. below has the layers to which the file adds, and may
-// be nil for the federation's. Mistakes in the file are returned as [constitution.Problems].
+// Read parses the file of a layer, and checks its names and conditions. below has the layers to which the file adds,
+// and may be nil for the federation's. Mistakes in the file are returned as [constitution.Problems].
 func Read(text []byte, of effect.Layer, below *settings.Policy) (*File, error) {
 	file := &File{Text: text, source: constitution.ReadSource(text)}
 	var err error

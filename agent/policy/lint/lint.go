@@ -1,8 +1,8 @@
 package lint
 
 import (
+	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -24,6 +23,23 @@ func CheckConditions(rules []effect.Rule) error {
 		}
 	}
 	return nil
+}
+
+// CheckChange returns an error if the next constitution has an invalid condition, or adds a name that can never match.
+// It is for a constitution that has no file. A name that was adopted earlier must not block other changes.
+func CheckChange(was, next *constitution.Constitution) error {
+	check := func(c *constitution.Constitution) constitution.Problems {
+		problems, _ := (&File{Constitution: c, Layer: c.Layer(), Policy: settings.PolicyOf(c)}).checkNames(c.Rules)
+		return problems
+	}
+
+	adopted := check(was)
+	for _, problem := range check(next) {
+		if !slices.ContainsFunc(adopted, func(old constitution.Problem) bool { return old.Message == problem.Message }) {
+			return errors.New(problem.String())
+		}
+	}
+	return CheckConditions(next.Rules)
 }
 
 // checkCondition compiles a rule's condition and returns what it reads. A project's must not read context or earlier.
@@ -53,8 +69,10 @@ func (l ruleLint) warn(field, format string, args ...any) {
 	l.file.Warnings = append(l.file.Warnings, l.file.source.Problem(l.index, field, fmt.Sprintf(format, args...)))
 }
 
-// lint returns the faults of the file's conditions, and adds the warnings.
+// lint returns the faults of the file's names and conditions, and adds the warnings.
 func (f *File) lint() (problems constitution.Problems) {
+	problems, f.Warnings = f.checkNames(f.ownRules())
+
 	all := StackLayers(f.Policy)
 	forAll := slices.DeleteFunc(slices.Clone(all.Rules), func(rule effect.Rule) bool {
 		return !alwaysApplies(&rule) || SelectsAgents(rule)
@@ -70,7 +88,6 @@ func (f *File) lint() (problems constitution.Problems) {
 
 		lint := ruleLint{file: f, index: i, rule: &rule}
 		lint.lintSelectors(all.Labels)
-		lint.lintSpelling()
 		lint.lintCondition(uses)
 		lint.lintOverlaps(all.Rules)
 		lint.lintClaimedTeam(uses, all.Rules)
@@ -102,31 +119,6 @@ func (l ruleLint) lintSelectors(labels map[string][]string) {
 		isTier := slices.Contains([]string{"model-edge", "model-local", "model-pool"}, label)
 		if !isTier && label != string(effect.Undeclared) && !slices.ContainsFunc(labels[label], isPositive) {
 			l.warn(field, "label %s can never match: define patterns for it under labels", label)
-		}
-	}
-}
-
-// typoBytesMin is the length from which two tools with nearly the same name are rarely meant to be different ones.
-const typoBytesMin = 5
-
-// lintSpelling warns of names that are probably mistakes. A rule for a misspelled tool silently stops nothing.
-func (l ruleLint) lintSpelling() {
-	if argument, hasPrefix := strings.CutPrefix(l.rule.Above.Sum, "args."); hasPrefix {
-		l.warn("above", "sum takes an argument name, not a condition: use sum: %s", argument)
-	}
-
-	field := string(l.rule.Decision)
-	declared := slices.Sorted(maps.Keys(l.file.Policy.Tools))
-	for _, tool := range l.rule.Match.Tool {
-		if slices.Contains(declared, tool) || strings.HasSuffix(tool, "*") {
-			continue
-		}
-
-		mayBeTypo := len(tool) >= typoBytesMin && l.file.Policy.Tools.Find(tool) == nil
-		for _, name := range declared {
-			if mayBeTypo && format.IsTypo(name, tool) && !strings.EqualFold(name, tool) {
-				l.warn(field, "tool %s is not declared in the constitution: did you mean %s?", tool, name)
-			}
 		}
 	}
 }

@@ -42,6 +42,7 @@ func newCmdConstitutionApply() *cobra.Command {
 		Long: `Validate a file and use it to replace one layer of rules. Connected machines pick up the change
 within a minute. The change is signed with your login, or with your approver key if you are not
 logged in. If the file omits any active rules, the command lists them and prompts for confirmation.
+It also warns about arguments that the latest recorded calls don't have, and currencies that no rule reads.
 
 By default, the file replaces the federation's constitution. In a multi-region federation, the other
 regions must approve the change; see "bizra federation propose". The region's open registration
@@ -145,11 +146,43 @@ func (opts *constitutionApplyOptions) newRuleChange(
 	}
 
 	// Somebody who may not list the agents only misses these warnings.
-	if agents, err := lint.Agents(cmd.Context(), change.region); err == nil {
+	agents, err := lint.Agents(cmd.Context(), change.region)
+	if err == nil {
 		file.CheckNames(agents)
 	}
 	rulefile.NoteWarnings(cmd, path, file)
+
+	survey := lint.NewSurvey(file, change.active.With(file), agents)
+	noteSurvey(cmd, path, survey, change.region.Calls(opts.Token))
 	return change, nil
+}
+
+// noteSurvey warns about the names in a file that the latest calls don't have. A failure to read them blocks no change.
+func noteSurvey(cmd *cobra.Command, path string, survey *lint.Survey, calls lint.Calls) {
+	isPartial, err := survey.ReadLatest(cmd.Context(), calls)
+	rulefile.NoteProblems(cmd, path, survey.Warnings())
+
+	switch {
+	case !survey.ReadsArguments():
+	case err != nil:
+		cli.Note(cmd, "The arguments in %s were not compared with all recorded calls: %v", path, err)
+	case isPartial:
+		cli.Note(cmd, "The arguments in %s were compared with only the latest %d calls. To check more, "+
+			"use `bizra replay --since`.", path, survey.Calls())
+	}
+}
+
+// noteLocalWarnings prints the warnings about a person's or a project's file.
+func (opts *constitutionApplyOptions) noteLocalWarnings(cmd *cobra.Command, path string, file *lint.File) {
+	rulefile.NoteWarnings(cmd, path, file)
+
+	survey := lint.NewSurvey(file, file.Policy, nil)
+	if home, _ := target.HomeIfSetUp(); home == nil || !survey.ReadsArguments() {
+		return
+	}
+	if region, err := opts.dialRegion(cmd); err == nil {
+		noteSurvey(cmd, path, survey, region.Calls(opts.Token))
+	}
 }
 
 func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, change *ruleChange) error {
@@ -239,7 +272,7 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 		return err
 	}
 
-	rulefile.NoteWarnings(cmd, path, file)
+	opts.noteLocalWarnings(cmd, path, file)
 	if agreed, err := opts.confirmReplace(cmd, path, policy.Person, file.Layer); !agreed {
 		return cli.DeclinedError(cmd, err)
 	}
@@ -251,7 +284,7 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 }
 
 func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path string, file *lint.File) error {
-	rulefile.NoteWarnings(cmd, path, file)
+	opts.noteLocalWarnings(cmd, path, file)
 	if was := file.Policy.ProjectLayer(settings.WorkingProject()); was != nil {
 		lost := rulefile.NoteLost(cmd, path, was.Rules, file.Layer.Rules)
 		if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, path, lost); !agreed {

@@ -171,10 +171,12 @@ func (opts *replayOptions) dryRun(cmd *cobra.Command, path string) (err error) {
 
 	run.Active = active.Policy()
 	run.Next = active.With(file)
+	run.Survey = lint.NewSurvey(file, run.Next, run.Agents)
 	impact, err := run.Run(cmd.Context(), region.Calls(opts.Token))
 	if err != nil {
 		return err
 	}
+	rulefile.NoteProblems(cmd, path, impact.Warnings)
 	return cli.Show(cmd, impact, func(w io.Writer) { writeImpact(w, impact) })
 }
 
@@ -199,7 +201,8 @@ func writeImpact(w io.Writer, impact *lint.Impact) {
 	}
 
 	if impact.Unknown > 0 {
-		fmt.Fprintln(w, "\nThe ledger does not store arguments. To learn more, apply a new rule with `audit: true`, "+
-			"or test individual calls with `bizra check --cases`.")
+		fmt.Fprintln(w, "\nThe region lacks facts about the unknown calls, such as private, masked or erased "+
+			"arguments. To learn more, apply a new rule with `audit: true`, or test individual calls with "+
+			"`bizra check --cases`.")
 	}
 }

@@ -58,7 +58,8 @@ unsigned proof takes its scores from --ihsan and --snr. The agent's registration
 session, budget and approvals are not checked.
 
 With --constitution and no call, check validates the file. It reports each error with its line and column,
-warns about rules that can never match, and prints the policy hash that proofs must carry.
+such as a name that can never match, warns about doubtful rules, and prints the policy hash that proofs
+must carry.
 
 Add --cases to run the test cases in a file, or in all *.yaml and *.yml files under a directory. The output
 lists failed cases and rules that no case exercised. The cases in a file run in order:
@@ -67,6 +68,7 @@ lists failed cases and rules that no case exercised. The cases in a file run in 
     rule: payment             # optional: the rule expected to decide
     tool: refund
     args: {amount: 900}
+    approved: true            # optional: the held call then runs, and counts toward limits
     agent: support-bot        # optional, as are owner, teams, context, session and at
   - expect: deny
     command: git push --force origin main

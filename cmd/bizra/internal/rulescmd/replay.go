@@ -53,9 +53,10 @@ count toward limits. Targets are traced only to prompts and results in the same 
 with its own file is evaluated separately.
 
 With --since, replay reads your region's ledger instead of transcripts. It evaluates each recorded call
-against both the active rules and --constitution, and counts the decisions that would change. The ledger
-does not contain arguments, so the result for a new condition or sum is "unknown". Test those rules in
-audit mode ("audit: true").`,
+against both the active rules and --constitution, and counts the decisions that would change. Conditions
+and sums use the arguments that the region has. If those are private, masked or erased, the result is
+"unknown": test such rules in audit mode ("audit: true"). The command also warns about arguments that
+no recorded call has, and currencies that no rule reads.`,
 		Example: `  bizra replay
   bizra replay --list                              # every approval prompt and denial
   bizra replay --constitution policy.yaml          # try other rules

@@ -37,7 +37,7 @@ func Propose(
 	// A document may come from a file or another region. An invalid condition in the active constitution must
 	// not block other changes.
 	if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
-		if err := lint.CheckConditions(next.Constitution.Rules); err != nil {
+		if err := lint.CheckChange(&was.Constitution, &next.Constitution); err != nil {
 			return fmt.Errorf("%w; fix the constitution, then validate it with `bizra check --constitution FILE`", err)
 		}
 	}
