@@ -35,7 +35,8 @@ func CheckChange(was, next *constitution.Constitution) error {
 
 	adopted := check(was)
 	for _, problem := range check(next) {
-		if !slices.ContainsFunc(adopted, func(old constitution.Problem) bool { return old.Message == problem.Message }) {
+		isSame := func(old constitution.Problem) bool { return old.Message == problem.Message }
+		if !slices.ContainsFunc(adopted, isSame) {
 			return errors.New(problem.String())
 		}
 	}

@@ -84,7 +84,7 @@ func NewSurvey(file *File, next *settings.Policy, agents []wire.Agent) *Survey {
 
 // ReadsArguments reports whether a rule of the file reads an argument by name.
 func (s *Survey) ReadsArguments() bool {
-	return slices.ContainsFunc(s.rules, func(rule surveyedRule) bool { return rule.index >= 0 && len(rule.arguments) > 0 })
+	return slices.ContainsFunc(s.rules, func(r surveyedRule) bool { return r.index >= 0 && len(r.arguments) > 0 })
 }
 
 // Calls returns the number of calls that the survey has seen.
@@ -203,7 +203,9 @@ func (r *surveyedRule) readsArgumentsOf(tool string) bool {
 // countArguments notes which of a rule's arguments a call has.
 func (s *Survey) countArguments(rule *surveyedRule, call recordedCall) {
 	// A condition for many tools may be about an argument that only some have, but a sum needs it in each.
-	isNamed := slices.ContainsFunc(rule.Match.Tool, func(name string) bool { return strings.EqualFold(name, call.Tool) })
+	isTool := func(name string) bool { return strings.EqualFold(name, call.Tool) }
+	isNamed := slices.ContainsFunc(rule.Match.Tool, isTool)
+
 	for i, path := range rule.arguments {
 		key := reading{rule: rule.index, field: "when", argument: strings.Join(path, ".")}
 		if rule.Above.Sum != "" && i == len(rule.arguments)-1 {
