@@ -144,7 +144,7 @@ func (t *tool) followArgument(key string) {
 		return
 	}
 
-	name := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key))
+	name := flatName(key)
 	switch {
 	case t.takesSQL(name) && !t.isQuestion(values):
 		t.hasExplicitAction = true

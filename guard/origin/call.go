@@ -165,12 +165,15 @@ func (c *Call) Targets() []Target {
 	list := &targetList{has: map[Target]bool{}}
 	switch {
 	case c.class() != foreign:
-		c.addDestinations(list)
+		script, _ := guard.Subject(c.Tool, c.Input)
+		c.addDestinations(list, script)
 	case c.Acts():
 		c.addArguments(list)
+		c.addShellCode(list)
 	default:
 		c.addLinkArguments(list)
 		c.addDoubtfulAddresses(list)
+		c.addShellCode(list)
 	}
 
 	if list.cut {
@@ -179,13 +182,18 @@ func (c *Call) Targets() []Target {
 	return list.targets
 }
 
+// addArguments adds the addresses and names in the arguments, except in those of [Call.addShellCode].
 func (c *Call) addArguments(list *targetList) {
 	// On this machine, a short argument is a language, a file or a setting, and reaches nobody.
 	takesNames := !c.staysLocal()
 	mayOnlyOpen := c.mayOnlyOpen()
+	roles := c.Roles()
 
 	values := &leaves{bytesLeft: TextBytesMax}
 	for _, name := range slices.Sorted(maps.Keys(c.Input)) {
+		if roles[name] == guard.ShellCode {
+			continue
+		}
 		first := len(values.texts)
 		values.collect(c.Input[name])
 
@@ -194,11 +202,28 @@ func (c *Call) addArguments(list *targetList) {
 		if mayOnlyOpen && c.isLinkArgument(name) {
 			kind = Link
 		}
+		mayBeName := takesNames && roles[name] == guard.Operand && !guard.IsVerbArgument(name)
 		for _, value := range values.texts[first:] {
-			list.addArgument(strings.TrimSpace(value), kind, takesNames && !guard.IsVerbArgument(name))
+			list.addArgument(strings.TrimSpace(value), kind, mayBeName)
 		}
 	}
 	list.cut = list.cut || values.bytesLeft < 0
+}
+
+// addShellCode adds the targets that a runner's shell code would have in a shell.
+func (c *Call) addShellCode(list *targetList) {
+	roles := c.Roles()
+	scripts := &leaves{bytesLeft: TextBytesMax}
+	for _, name := range slices.Sorted(maps.Keys(roles)) {
+		if roles[name] == guard.ShellCode {
+			scripts.collect(c.Input[name])
+		}
+	}
+
+	list.cut = list.cut || scripts.bytesLeft < 0
+	if len(scripts.texts) > 0 {
+		c.addDestinations(list, strings.Join(scripts.texts, "\n"))
+	}
 }
 
 func (c *Call) addLinkArguments(list *targetList) {
@@ -248,12 +273,11 @@ func (c *Call) addDoubtfulAddresses(list *targetList) {
 }
 
 // addDestinations adds the hosts that a command sends to or opens, and the recipients of its mail.
-func (c *Call) addDestinations(list *targetList) {
+func (c *Call) addDestinations(list *targetList, script string) {
 	var spelled []string
 	if c.Acts() {
-		script, _ := guard.Subject(c.Tool, c.Input)
 		spelled = spelledAddresses(script[:min(len(script), TextBytesMax)])
-		list.cut = len(script) > TextBytesMax
+		list.cut = list.cut || len(script) > TextBytesMax
 	}
 
 	// A host that the command does not spell out may be from a script of the project, which no result has shown.
