@@ -51,7 +51,7 @@ type Call struct {
 	Destroys bool                // an annotation says that the tool may destroy something
 	Reads    bool                // an annotation says that the tool only reads; it removes no effect
 
-	// These concern [effect.Undeclared].
+	// These decide whether a tool gets the label [effect.Undeclared].
 	Described    bool // the tool may have a declaration in code that this analysis cannot see
 	NamesServers bool // the agent is a CLI that names MCP tools with their server, so any other tool is its own
 	FromSDK      bool // the developer can declare the tool in code

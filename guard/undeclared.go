@@ -20,52 +20,79 @@ var (
 // markUndeclared adds the label [effect.Undeclared], if the constitution has it and nothing says what a tool changes.
 func (g *Guard) markUndeclared(call Call, found []Finding) []Finding {
 	_, hasLabel := g.labels[string(effect.Undeclared)]
-	suggestsChange := slices.ContainsFunc(found, func(f Finding) bool { return f.IsGuess() && f.Changes() })
-	if !hasLabel || suggestsChange || !isUndeclared(call) {
+	if !hasLabel || !isUndeclared(call) {
 		return found
 	}
 
-	marked := Finding{Effect: effect.UnknownTool(), Part: excerpt(call.Tool)}
+	// The name suggests an effect, and the rules for that effect decide.
+	if slices.ContainsFunc(found, func(f Finding) bool { return f.IsGuess() && f.Changes() }) {
+		return found
+	}
+
+	marked := Finding{Effect: effect.UnknownTool(), Part: excerpt(call.Tool), Advice: explainDeclaration(call)}
 	marked.Labels = effect.Undeclared
-	marked.Advice = "Nobody has declared what this tool does. " + explainDeclaration(call, "changes")
-	return append(slices.DeleteFunc(found, isUnknownTool), marked)
+	found = slices.DeleteFunc(found, func(f Finding) bool { return f.Effect == effect.UnknownTool() })
+	return append(found, marked)
 }
 
-func isUnknownTool(f Finding) bool { return f.Effect == effect.UnknownTool() }
-
-// explainDeclaration shows the line that declares a tool.
-func explainDeclaration(call Call, does string) string {
-	line := fmt.Sprintf("add `tools: {%q: {does: %s}}` to the constitution", excerpt(call.Tool), does)
+// explainDeclaration tells the user how to declare a tool.
+func explainDeclaration(call Call) string {
+	how := fmt.Sprintf("add `tools: {%q: {does: changes}}` to the constitution", excerpt(call.Tool))
 	if call.FromSDK {
-		line = fmt.Sprintf("write `@bizra.tool(%q)` in Python or `{ does: %[1]q }` in TypeScript, or %s", does, line)
+		how = "write `@bizra.tool(\"changes\")` in Python or `{ does: \"changes\" }` in TypeScript, or " + how
 	}
-	return "To declare it, its developer can " + line + ". The choices are reads, changes, deletes, pays, messages " +
-		"and grants."
+	return "Nobody has declared what this tool does. To declare it, its developer can " + how +
+		". The choices are reads, changes, deletes, pays, messages and grants."
 }
 
-// isUndeclared reports whether a tool may change something, and is neither declared nor one that the guard lists.
+// isUndeclared reports whether a tool may change something, and is neither declared nor one that the guard knows.
 func isUndeclared(call Call) bool {
-	d := call.Declared
-	// A destructive tool already requires approval, and a second rule would end its standing approvals.
-	if call.Described || call.Destroys || (d != nil && (d.Does != "" || len(d.Arguments) > 0)) {
-		return false
-	}
-	kind := kindOf(call.Tool, call.Input)
-	lacksCommand := kind == "shell" && len(call.Input) > 0 && input(call.Input).list(commandNames...) == nil
-	if (kind != "" && !lacksCommand) || IsMemoryTool(call.Tool) {
-		return false
-	}
-
 	server, name := splitToolName(call.Tool)
-	isListed := !call.FromSDK && match.In(strings.ToLower(strings.ReplaceAll(name, "_", "")), ownTools...)
-	isHandoff := strings.HasPrefix(name, "transfer_to_") && len(call.Input) == 0 // to another agent
-	if server == "" && (call.NamesServers || isListed || isHandoff) {
+	declared := call.Declared
+
+	switch {
+	case call.Described, declared != nil && (declared.Does != "" || len(declared.Arguments) > 0):
+		return false
+	case call.Destroys: // it already requires approval, and a second rule would end its standing approvals
+		return false
+	case isKnownByArguments(call), IsMemoryTool(call.Tool):
+		return false
+	case server == "" && isOwnTool(call, name):
+		return false
+	case strings.HasPrefix(name, "browser_"): // what a step does depends on its page, so no declaration could say it
+		return false
+	case call.Writes:
+		return true
+	}
+	return !call.Reads && !namesOnlyReading(server, name)
+}
+
+// isKnownByArguments reports whether a tool has both the name and the arguments of a shell, a file tool or a web tool.
+func isKnownByArguments(call Call) bool {
+	in := input(call.Input)
+	switch kindOf(call.Tool, in) {
+	case "", "talk":
+		return false
+	case "shell":
+		return len(in) == 0 || in.list(commandNames...) != nil
+	case "patch": // it may be an API's PATCH request
+		return patchedFiles(in.text(patchNames...)) != ""
+	}
+	return true
+}
+
+// isOwnTool reports whether a tool without a server belongs to an agent CLI or a framework.
+func isOwnTool(call Call, name string) bool {
+	switch {
+	case strings.HasPrefix(name, "transfer_to_") && len(call.Input) == 0: // hands over to another agent
+		return true
+	case call.NamesServers:
+		// Gemini CLI names a project's tools like this.
+		return !strings.HasPrefix(name, "discovered_tool_")
+	case call.FromSDK: // an application's update_plan may change a subscription
 		return false
 	}
-	if strings.HasPrefix(name, "browser_") { // what a step does depends on its page, so no declaration could say it
-		return false
-	}
-	return call.Writes || !(call.Reads || namesOnlyReading(server, name))
+	return match.In(kindOf(call.Tool, call.Input), "talk", "patch") || match.In(flatName(name), ownTools...)
 }
 
 // namesOnlyReading reports whether a name begins with a reading word, after the name of its server, or is that of a
@@ -75,6 +102,7 @@ func namesOnlyReading(server, name string) bool {
 	for len(words) > 1 && match.In(words[0], act.Words(server)...) {
 		words = words[1:]
 	}
+
 	reads := len(words) > 0 && (match.In(words[0], onlyReading...) || match.Any(words, "search", "lookup"))
 	return reads && !match.Any(words, alsoChanging...)
 }

@@ -89,6 +89,9 @@ type Call struct {
 	Permissions  string // the agent's own permission mode
 	Transcript   string // in which a refusal can be looked up
 
+	// OfClaudeCode says that an adapter for the Claude Agent SDK sent the call, whichever agent signs it.
+	OfClaudeCode bool
+
 	Rejected bool // the application said no to this waiting call: the governor denies it, and ends its approval
 
 	// CheckOnly asks only whether the call requires approval, and files its request if so. Otherwise nothing is
@@ -201,7 +204,11 @@ func (c *Call) MayRepeat() bool { return c.Event != EventGateway && c.Event != E
 
 // namesServers reports whether the call's agent is a CLI that puts the server into the name of every MCP tool.
 func (c *Call) namesServers() bool {
-	return slices.Contains([]string{"claude-code", "claude-code-sdk", "codex", "gemini", "qwen"}, c.Agent)
+	// An SDK's agent may have any name, such as that of its model.
+	if c.FromSDK() && c.Session != "" {
+		return c.OfClaudeCode
+	}
+	return slices.Contains([]string{"claude-code", "codex", "gemini", "qwen"}, c.Agent)
 }
 
 // FromSDK reports whether the call comes from an SDK.
