@@ -71,6 +71,9 @@ type Report struct {
 	Missing       map[string]int `json:"missing_dirs"`
 	Rules         []*RuleCount   `json:"rules"` // the most frequent first
 	Interruptions []Interruption `json:"interruptions,omitempty"`
+
+	Undeclared   map[string]int      `json:"undeclared_tools"` // the interrupted calls of each
+	Declarations effect.Declarations `json:"declarations"`     // proposed for those tools
 }
 
 // RuleCount has the interruptions by one rule.
@@ -120,7 +123,12 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	h.starts = map[string]bool{}
 	h.violations = nil
 	h.seen = map[[16]byte]bool{}
-	h.report = Report{Missing: map[string]int{}, Rules: []*RuleCount{}}
+	h.report = Report{
+		Missing:      map[string]int{},
+		Rules:        []*RuleCount{},
+		Undeclared:   map[string]int{},
+		Declarations: effect.Declarations{},
+	}
 
 	queue := make(chan string, len(files))
 	for _, name := range files {
@@ -277,7 +285,7 @@ func (h *History) evaluateCall(file string, past *pastCall, session *pastSession
 
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := policy.ParseInput(past.input)
-	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Dir: past.dir}
+	call := &policy.Call{Agent: past.agent, ID: past.id, Tool: past.tool, Input: input, Dir: past.dir}
 	session.earlier = append(session.earlier, h.Evaluator.ToEarlierCall(call, env.Now))
 	if !past.unseen {
 		session.turnCalls++
@@ -296,6 +304,7 @@ func (h *History) evaluateCall(file string, past *pastCall, session *pastSession
 
 	h.countConduct(session.turnCalls, v.Forbidden, env.Now)
 	if v.Verdict != effect.Allow {
+		h.noteUndeclared(call.Tool, &v)
 		h.add(Interruption{
 			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
 			past.time,

@@ -87,6 +87,8 @@ func TestHistory_ReadsCodexTranscripts(t *testing.T) {
 		`"type":"custom_tool_call","name":"apply_patch","input":` + jsonOf(patch):                         "apply_patch",
 		function("", "apply_patch", args{"input": patch}):                                                 "apply_patch",
 		function("mcp__box", "run", args{"command": harm}):                                                "mcp__box__run",
+		function("mcp__apps__box", "_run", args{"command": harm}):                                         "mcp__apps__box__run",
+		function("functions", "exec_command", args{"cmd": harm}):                                          "Bash",
 		function("", "write_stdin", args{"chars": harm}):                                                  "",
 		`"type":"custom_tool_call","name":"exec","input":"await tools.ls()"`:                              "",
 	} {

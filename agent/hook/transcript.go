@@ -19,6 +19,7 @@ import (
 // pastCall is a tool call in a transcript, in the form in which the hook would have received it.
 type pastCall struct {
 	id, time, dir, tool string
+	agent               string // see [policy.Call.Agent]
 	input               []byte
 	unseen              bool // the hook would not have received it
 }
@@ -240,17 +241,17 @@ func (l *transcriptLine) extractCalls(dir string) (calls []pastCall) {
 
 	for _, b := range l.Message.Content {
 		if b.Type == "tool_use" {
-			calls = append(calls, pastCall{id: b.ID, dir: dir, tool: b.Name, input: b.Input})
+			calls = append(calls, pastCall{agent: "claude-code", id: b.ID, dir: dir, tool: b.Name, input: b.Input})
 		}
 	}
 
 	for _, part := range slices.Concat(l.Message.Parts, l.Content) {
 		if c := part.FunctionCall; c != nil {
-			calls = append(calls, pastCall{id: c.ID, dir: dir, tool: c.Name, input: c.Args})
+			calls = append(calls, pastCall{agent: "qwen", id: c.ID, dir: dir, tool: c.Name, input: c.Args})
 		}
 	}
 	for _, c := range l.ToolCalls {
-		calls = append(calls, pastCall{id: c.ID, dir: dir, tool: c.Name, input: c.Args})
+		calls = append(calls, pastCall{agent: "gemini", id: c.ID, dir: dir, tool: c.Name, input: c.Args})
 	}
 
 	if d := &l.Data; l.Type == "tool.execution_start" {
@@ -262,17 +263,29 @@ func (l *transcriptLine) extractCalls(dir string) (calls []pastCall) {
 	return calls
 }
 
+// hookName returns the name under which Codex sends a tool to its hooks; see function_hook_tool_name in its source.
+func (p *codexItem) hookName() string {
+	// These tools had no namespace at first, and hooks still get their old names.
+	omitted := []string{"functions", "goals", "mcp_utils", "message_user", "permissions"}
+
+	switch {
+	case slices.Contains(omitted, p.Namespace), p.Namespace == "multi_agent_v1" && p.Name == "spawn_agent":
+		return p.Name
+	case strings.HasPrefix(p.Namespace, "mcp__"):
+		return strings.TrimRight(p.Namespace, "_") + "__" + strings.TrimLeft(p.Name, "_")
+	}
+	return p.Namespace + p.Name
+}
+
 // toCall translates a call as Codex does for its hooks: every shell is "Bash", without its workdir, and a patch is a
 // "command".
 func (p *codexItem) toCall(dir string) pastCall {
 	c := pastCall{
+		agent: "codex",
 		id:    p.CallID,
 		dir:   dir,
-		tool:  p.Namespace + p.Name,
+		tool:  p.hookName(),
 		input: []byte(cmp.Or(p.Arguments, string(p.Action))),
-	}
-	if strings.HasPrefix(p.Namespace, "mcp__") {
-		c.tool = strings.TrimSuffix(p.Namespace, "__") + "__" + p.Name
 	}
 
 	var args map[string]any

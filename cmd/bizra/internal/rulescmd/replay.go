@@ -45,7 +45,9 @@ required approval. Nothing is run, recorded or sent, and you don't need to run "
 
 By default, the command reads all transcripts in ~/.claude and ~/.codex (or $CLAUDE_CONFIG_DIR and
 $CODEX_HOME). FILE can also be a directory. Subagent calls are included, and a call that appears in
-several transcripts is counted once. Credentials in the output are masked.
+several transcripts is counted once. Credentials in the output are masked. If undeclared tools would
+have required approval, the report ends with their declarations, for you to review and paste into a
+constitution.
 
 The guard sees each project as it is today, so it can't tell what was committed when a call was made.
 Conditions see the call's original time and the earlier calls in its transcript, but calls don't
@@ -129,7 +131,10 @@ func (opts *replayOptions) replayTranscripts(cmd *cobra.Command, paths []string)
 	if err != nil {
 		return err
 	}
-	return cli.Show(cmd, r, func(w io.Writer) { writeReplay(w, r) })
+	return cli.Show(cmd, r, func(w io.Writer) {
+		writeReplay(w, r)
+		writeDeclarations(w, r)
+	})
 }
 
 func writeReplay(w io.Writer, report *hook.Report) {

@@ -1,0 +1,46 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestReplay_PrintsDeclarationsToPaste(t *testing.T) {
+	home := useEmptyHome(t)
+	t.Chdir(home)
+
+	plain := []string{"mcp__shop__frobnicate", "mcp__shop__frobnicate", "mcp__a-b__c.d"}
+	unusual := []string{
+		"mcp__bank__*", "mcp__a__b\": {does: reads}\n  \"*", "mcp__a__b\x1b[2J\u2028c", "mcp__a__" + strings.Repeat("b", 249),
+	}
+	var transcript strings.Builder
+	for i, tool := range append(plain, unusual...) {
+		name, _ := json.Marshal(tool)
+		fmt.Fprintf(&transcript, `{"message":{"content":[{"type":"tool_use","id":"%d","name":%s,"input":{}}]}}`+"\n", i, name)
+	}
+	writeFiles(t, home, map[string]string{"past.jsonl": transcript.String()})
+
+	out := mustRun(t, "", "replay", "past.jsonl")
+	if strings.ContainsAny(out, "\x1b\u2028") {
+		t.Errorf("the report has a control character: %q", out)
+	}
+	if want := `  "mcp__shop__frobnicate": {does: changes}  # 2 calls`; !strings.Contains(out, want) {
+		t.Errorf("the report lacks %q:\n%s", want, out)
+	}
+
+	want := `"declarations":{"mcp__a-b__c.d":{"does":"changes"},"mcp__shop__frobnicate":{"does":"changes"}}`
+	if got := mustRun(t, "", "replay", "--json", "past.jsonl"); !strings.Contains(got, want) {
+		t.Errorf("got %s, want %s", got, want)
+	}
+
+	_, pasted, _ := strings.Cut(out, "\n# These tools")
+	writeFiles(t, home, map[string]string{"mine.yaml": "version: 1\nextends: default\n#" + pasted})
+	got := mustRun(t, "", "replay", "--json", "--constitution", "mine.yaml", "past.jsonl")
+	for _, want := range []string{fmt.Sprintf(`"asked":%d,`, len(unusual)), `"declarations":{}`} {
+		if !strings.Contains(got, want) {
+			t.Errorf("with the declarations: got %s, want %s", got, want)
+		}
+	}
+}
