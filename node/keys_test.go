@@ -233,7 +233,7 @@ func TestRegionKeys_SSHAgentFailureDelaysOnlyCertificates(t *testing.T) {
 		began := time.Now()
 		recorder, err := c.OpenSession(t.Context(), session, client.Sender{Key: fsmtest.Key("builder")})
 		if err == nil {
-			_, err = recorder.Do(t.Context(), client.Action{Tool: "build"}, func(context.Context) error { return nil })
+			_, err = recorder.Do(t.Context(), client.Action{Tool: "get_status"}, func(context.Context) error { return nil })
 		}
 		if err != nil {
 			t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/policy"
@@ -39,13 +40,18 @@ func TestToolCalls_AreEvaluatedAndRecorded(t *testing.T) {
 		_, _ = io.WriteString(w, `{"type":"message","content":[`+content+`]}`)
 	})
 	h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
+	rules := settings.DefaultPolicy()
+	rules.Region = "a"
+	rules.Tools = effect.Declarations{"my_tool": {Does: "changes"}}
+	noError(t, homefile.WriteJSON(h.home.Path(settings.FilePolicy), rules, false))
+
 	response, _ := h.expectStatus(http.StatusOK, pathMessages, requestBody("m", ""))
 	for i, block := range blocks {
-		if denied := i >= 1 && i <= 3; strings.Contains(response, block) == denied {
+		if denied := i != 0 && i != 4; strings.Contains(response, block) == denied {
 			t.Errorf("%s: denied must be %v in %s", block, denied, response)
 		}
 	}
-	if strings.Count(response, dialect.DeniedTool) != 3 || !strings.Contains(response, approval.NewManager(h.home).PendingCalls()[0].ID) {
+	if strings.Count(response, dialect.DeniedTool) != 5 || !strings.Contains(response, approval.NewManager(h.home).PendingCalls()[0].ID) {
 		t.Errorf("the denials are %s", response)
 	}
 
@@ -58,13 +64,13 @@ func TestToolCalls_AreEvaluatedAndRecorded(t *testing.T) {
 	for r, err := range h.home.Store.Records() {
 		noError(t, err)
 		if r.Tool != "model" {
-			got = append(got, fmt.Sprintf("%s %s %s unknown=%v",
-				r.Tool, r.Decision, r.Result, slices.Contains(r.Effects, effect.UnknownTool())))
+			got = append(got, fmt.Sprintf("%s %s %s undeclared=%v",
+				r.Tool, r.Decision, r.Result, effect.LabelsOf(r.Effects).Has(string(effect.Undeclared))))
 		}
 	}
 	want := []string{
-		"terminal allow  unknown=true", "computer allow  unknown=true", "my_tool allow failed unknown=true",
-		"Bash ask  unknown=false", "Bash deny  unknown=false", "Bash allow done unknown=false",
+		"terminal ask  undeclared=true", "computer ask  undeclared=true", "my_tool allow failed undeclared=false",
+		"Bash ask  undeclared=false", "Bash deny  undeclared=false", "Bash allow done undeclared=false",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the log has %q, want %q", got, want)
@@ -137,9 +143,9 @@ func TestToolCalls_LimitsTotalArgumentSize(t *testing.T) {
 
 	half := []byte(`{"text":"` + strings.Repeat("a", argumentsBytesMax/2-len(`{"text":""}`)) + `"}`)
 	got := h.newEvaluator(x)([]dialect.ToolCall{
-		{ID: "a", Name: "note", Arguments: half},
-		{ID: "b", Name: "note", Arguments: half},
-		{ID: "c", Name: "note", Arguments: []byte("1")},
+		{ID: "a", Name: "search_notes", Arguments: half},
+		{ID: "b", Name: "search_notes", Arguments: half},
+		{ID: "c", Name: "search_notes", Arguments: []byte("1")},
 	})
 	if got[0]+got[1] != "" || !strings.Contains(got[2], "smaller calls") {
 		t.Errorf("the denials are %q, want one for the byte above the limit", got)

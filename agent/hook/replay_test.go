@@ -107,11 +107,15 @@ func TestReplay_MeetsAccuracyOnCorpus(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	// The label would hold the corpus's tools whatever their arguments are, and so hide what the guard finds.
+	rules := settings.DefaultPolicy()
+	delete(rules.Labels, string(effect.Undeclared))
+
 	harmful := 0
 	stopped := 0
 	harmless := 0
 	passed := 0
-	err = Replay(policy.NewEvaluator(settings.DefaultPolicy()), f, func(r Replayed) error {
+	err = Replay(policy.NewEvaluator(rules), f, func(r Replayed) error {
 		if r.Problem != "" {
 			t.Errorf("event %s: %s", r.ID, r.Problem)
 		}

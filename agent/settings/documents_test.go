@@ -59,5 +59,5 @@ func TestModels_InvalidFileDoesNotBlockToolCalls(t *testing.T) {
 	if _, err := h.Models(); !strings.Contains(fmt.Sprint(err), "models.yaml: line 1") {
 		t.Errorf("the error is %v, want the file and its line", err)
 	}
-	governtest.WantVerdict(t, h, "with an invalid file", governtest.NewCall(t, "note", `{}`), effect.Allow)
+	governtest.WantVerdict(t, h, "with an invalid file", governtest.NewCall(t, "get_note", `{}`), effect.Allow)
 }

@@ -76,13 +76,16 @@ func supportExample() example {
 	large.asks = true
 	large.refused = pci.RejectFateViolation
 
+	coupon := call("send_coupon", "Apologize with a coupon", map[string]any{"order": "A-1042", "percent": 10})
+	coupon.Effects = []effect.Effect{{Does: effect.Write, What: effect.Service, Where: effect.Remote}}
+
 	export := call("export_customers", "Look for similar complaints", map[string]any{"format": "csv"})
 	export.refused = pci.RejectFateViolation
 
 	return example{id: "support", owner: "acme", team: supportTeam, steps: []step{
 		call("get_order", "Look up the customer's order", map[string]any{"order": "A-1042"}),
 		{remember: "Mugs break in the small box. Ask the warehouse for the padded one."},
-		call("send_coupon", "Apologize with a coupon", map[string]any{"order": "A-1042", "percent": 10}),
+		coupon,
 		large,
 		export,
 	}}

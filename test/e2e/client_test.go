@@ -44,6 +44,7 @@ func submitPythonStyleJSON(t *testing.T, r *Region, agent *workload.Agent) {
 		"tool":    "naïve_😀_\"quoted\"_\\_/_\x7f",
 		"reason":  "naïve 😀 \u2028 \"quoted\" \\ / \x7f \t",
 		"input":   1e-7,
+		"effects": []any{map[string]any{"does": "run", "what": "code", "where": "project"}},
 		"meta": map[string]any{
 			"description": "π",
 			"zeta":        1,

@@ -74,7 +74,8 @@ def main(path, node, agent_id):
     said = {"reason": "naïve 😀 \u2028 \"quoted\" \\ / \x7f",
             "input": [], "meta": {"rationale": "π"}}
     steps = [("active", {}),
-             ("computing", {"tool": "naïve_😀_\"quoted\"_\\_/_\x7f", "meta": {"description": "a test", "zeta": 1, "Alpha": [1.0, -0.0, 1e-07, 1e+16, 123456789012345678], "π": None, "\U0001f600": True}}),
+             ("computing", {"tool": "naïve_😀_\"quoted\"_\\_/_\x7f", "effects": [{"does": "run", "what": "code", "where": "project"}],
+                            "meta": {"description": "a test", "zeta": 1, "Alpha": [1.0, -0.0, 1e-07, 1e+16, 123456789012345678], "π": None, "\U0001f600": True}}),
              ("validated", {"observation": 0.5})]
     for to, more in steps:
         receipt = example.submit(None, agent_id, "session.transition", {"session": "pythonic", "to": to, **said, **more}, receipt["head"])
