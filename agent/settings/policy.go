@@ -51,7 +51,7 @@ type Policy struct {
 	// Person has the rules of [FileRules], or is nil. See also [Policy.ProjectLayer].
 	Person *constitution.Layer `json:"-"`
 	// Floor has the rules that the approver signed, if Rules may be weaker. The stricter decision counts. A machine
-	// that has joined a team has none, because it verifies its operators' signatures.
+	// that has joined a team needs none, because it verifies its operators' signatures. See also [undeclaredFloor].
 	Floor *Policy `json:"-"`
 
 	missingRules, missingOwnRules []string // signed rules that the files have removed or changed
@@ -311,12 +311,25 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 		policy, err = s.verifiedPolicy(reported)
 	}
 
+	if policy.Floor == nil && constitution.IsFirstDefault(policy.Hash) {
+		policy.Floor = undeclaredFloor()
+	}
+
 	policy.SendsInput = s.Config.Record == RecordFull
 	policy.Standalone = s.IsStandalone()
 	policy.parsed = &s.shared.layers
 	s.addPersonLayer(policy)
 	return policy, errors.Join(readErr, err)
 }
+
+// undeclaredFloor has the rule that the default constitution has gained since 0.1.0. Whoever never applied a policy
+// follows the default, but their region changes only with an operator's key, which a workstation may not even have.
+var undeclaredFloor = sync.OnceValue(func() *Policy {
+	floor := DefaultPolicy()
+	isOlder := func(rule effect.Rule) bool { return rule.Name != constitution.UndeclaredRule }
+	floor.Rules = slices.DeleteFunc(floor.Rules, isOlder)
+	return floor
+})
 
 // defaultConstitutionDigest returns a digest of the built-in constitution, which detects a copy that another version of
 // the program has cached.

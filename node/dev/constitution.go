@@ -19,37 +19,74 @@ const (
 	adoptionPoll    = 50 * time.Millisecond
 )
 
-// applyConstitution activates [Config.Constitution] as the operators of a real federation would: a quorum of the
-// regions approves the next federation document. It returns when all nodes have adopted that.
-func (f *Federation) applyConstitution(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
-	defer cancel()
+// updateConstitution activates [Config.Constitution]. Without one, it upgrades the default constitution of 0.1.0, and
+// leaves any other alone.
+func (f *Federation) updateConstitution(ctx context.Context) error {
+	if f.Constitution == nil {
+		return f.upgradeDefault(ctx)
+	}
 
-	rules, err := f.addExampleFinder(*f.Constitution)
+	status, err := f.Nodes[0].Status()
 	if err != nil {
 		return err
 	}
+	rules, err := f.addExampleFinder(*operate.MarkAsChosen(f.Constitution, status.Document))
+	if err != nil {
+		return err
+	}
+
+	f.Adopted, err = f.applyConstitution(ctx, rules)
+	return err
+}
+
+func (f *Federation) upgradeDefault(ctx context.Context) error {
+	builtIn, err := constitution.Default()
+	if err != nil {
+		return err
+	}
+
+	// Leave out the settings that [create] adds.
+	active := f.Nodes[0].Document().Constitution
+	plain := active
+	plain.Limits.HistoryDays = builtIn.Limits.HistoryDays
+	plain.Finders = nil
+	if active.Limits.HistoryDays != keepDays || !constitution.IsFirstDefault(plain.PolicyHash()) {
+		return nil
+	}
+
+	upgraded, err := active.WithUndeclaredRule()
+	if err == nil {
+		_, err = f.applyConstitution(ctx, upgraded)
+	}
+	return err
+}
+
+// applyConstitution activates rules as the operators of a real federation would: a quorum of the regions approves the
+// next federation document. It returns when all nodes have adopted that.
+func (f *Federation) applyConstitution(ctx context.Context, rules *constitution.Constitution) (changed bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, adoptionTimeout)
+	defer cancel()
 
 	// A proposal that was approved just before the last stop may become the next version instead. Then try again.
 	for {
 		was := f.Nodes[0].Document()
 		next, err := operate.WithConstitution(was, rules)
 		if err != nil || next == nil {
-			return err
+			return changed, err
 		}
 
 		hasNextVersion := func(n *node.Node) bool { return n.Document().Version >= next.Version }
 		if err := f.approveByQuorum(ctx, was, next); err != nil && !slices.ContainsFunc(f.Nodes, hasNextVersion) {
-			return err
+			return changed, err
 		}
 
 		isBehind := func(n *node.Node) bool { return !hasNextVersion(n) }
 		for slices.ContainsFunc(f.Nodes, isBehind) {
 			if err := periodic.Sleep(ctx, adoptionPoll); err != nil {
-				return fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
+				return changed, fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
 			}
 		}
-		f.Adopted = true
+		changed = true
 	}
 }
 

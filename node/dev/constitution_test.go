@@ -3,10 +3,12 @@ package dev
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -31,6 +33,31 @@ func TestApplyConstitution_KeepsExampleFinder(t *testing.T) {
 
 	example := document.Constitution.Finders[0]
 	check.Equal(t, f.Nodes[0].Document().Constitution.Finders, []string{own, example})
+}
+
+func TestStart_UpgradesOnlyFirstDefault(t *testing.T) {
+	check.E2E(t)
+	for name, fateMin := range map[string]float64{"default": 0.95, "own": 0.9} {
+		t.Run(name, func(t *testing.T) {
+			cfg := Config{Dir: t.TempDir(), HTTP: loopback + ":0", Log: slog.New(slog.DiscardHandler)}
+			cfg.Document = check.Must(Open(cfg.Dir, 1, 1))
+
+			old := cfg.Document.Constitution
+			old.Thresholds.FateMin = fateMin
+			old.Rules = old.Rules[:len(old.Rules)-1]
+			old.Labels = maps.Clone(old.Labels)
+			delete(old.Labels, string(effect.Undeclared))
+
+			f := check.Must(Start(t.Context(), cfg))
+			_, err := f.applyConstitution(t.Context(), &old)
+			check.NoError(t, err, f.Close())
+
+			f = check.Must(Start(t.Context(), cfg))
+			t.Cleanup(func() { check.NoError(t, f.Close()) })
+			want := map[string]string{"default": cfg.Document.PolicyHash(), "own": old.PolicyHash()}
+			check.Equal(t, f.Nodes[0].Document().PolicyHash(), want[name])
+		})
+	}
 }
 
 func TestAddExampleFinder_LeavesFullListUnchanged(t *testing.T) {

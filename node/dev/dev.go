@@ -168,8 +168,8 @@ func start(ctx context.Context, cfg Config, plan *portPlan, parent []string) (*F
 	if err == nil {
 		err = f.awaitReady(ctx)
 	}
-	if err == nil && cfg.Constitution != nil {
-		err = f.applyConstitution(ctx)
+	if err == nil {
+		err = f.updateConstitution(ctx)
 	}
 	if err == nil {
 		err = f.logIn(ctx)

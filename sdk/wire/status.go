@@ -239,6 +239,10 @@ type DocumentStatus struct {
 
 	PolicyHash string `json:"policy_hash"` // hash of the document's constitution
 
+	// PolicyOutdated reports that the constitution predates the default rule `undeclared-tool`, and that operators have
+	// not applied one since.
+	PolicyOutdated bool `json:"policy_outdated,omitempty"`
+
 	// EndedBy is the federation document version in which the other regions removed or replaced this region, if known
 	// to this node.
 	EndedBy int64 `json:"ended_by,omitempty"`

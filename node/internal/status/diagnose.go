@@ -53,6 +53,7 @@ func Diagnose(status *wire.Status, now time.Time) []wire.Finding {
 		diag.checkSetAside,
 		diag.checkRecords,
 		diag.checkDenials,
+		diag.checkPolicy,
 		diag.checkUnknownStatus,
 		diag.checkReadReplicas,
 		diag.checkSameRetention,

@@ -90,6 +90,7 @@ type Reporter struct {
 	reachability pollCache[wire.VoterReachability]
 	surveys      pollCache[peerStatus]
 	signers      signerWatch
+	policyAge    policyAge
 	replicas     replicaGrants
 	waits        periodic.WaitLog // owned by the caller of LogReadiness
 	waitsChecked time.Time        // the same
@@ -223,7 +224,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.OpenBreakers = status.OpenBreakers[:min(len(status.OpenBreakers), listedBreakersMax)]
 	status.Gaps, err3 = rp.recordGaps()
 	status.FrequentlyDenied, err4 = rp.listOftenDenied()
-	return status, errors.Join(err1, err2, err3, err4,
+	return status, errors.Join(err1, err2, err3, err4, rp.addPolicyStatus(&status.Document, doc),
 		rp.addLedgerStatus(&status.Ledger), rp.addAttestationStatus(status), rp.addRecoveryStatus(status))
 }
 

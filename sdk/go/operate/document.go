@@ -133,6 +133,17 @@ func (o *Operator) Restart(ctx context.Context, next *federation.Document) (*out
 	return o.Do(ctx, Action{Name: action.FederationAdopt, Data: data, document: next.Canonical()})
 }
 
+// MarkAsChosen returns the constitution to propose when an operator applies rules. If they could pass for a
+// constitution that 0.1.0 has left, it adds the label of [constitution.UndeclaredRule], which decides nothing by
+// itself. That ends [wire.DocumentStatus.PolicyOutdated], and keeps guards from adding the rule.
+func MarkAsChosen(rules *constitution.Constitution, active wire.DocumentStatus) *constitution.Constitution {
+	involvesFirst := constitution.IsFirstDefault(active.PolicyHash) || constitution.IsFirstDefault(rules.PolicyHash())
+	if active.PolicyOutdated || involvesFirst {
+		return rules.WithUndeclaredLabel()
+	}
+	return rules
+}
+
 // WithConstitution returns the next version of a federation document with a different constitution, preserving the
 // setting for registering unknown agents. It returns nil if that constitution is already active.
 func WithConstitution(current *federation.Document, rules *constitution.Constitution) (*federation.Document, error) {

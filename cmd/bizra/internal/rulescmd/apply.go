@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 type constitutionApplyOptions struct {
@@ -72,7 +73,11 @@ func (opts *constitutionApplyOptions) run(cmd *cobra.Command, args []string) err
 	case opts.layer() == effect.PersonLayer:
 		return opts.applyToPerson(cmd, args[0], file)
 	default:
-		return opts.applyInRegion(cmd, args[0], file)
+		replace := opts.replaceConstitution
+		if opts.layer() == effect.RegionLayer {
+			replace = opts.replaceRegionRules
+		}
+		return opts.applyInRegion(cmd, args[0], file, replace)
 	}
 }
 
@@ -87,7 +92,9 @@ type ruleChange struct {
 	signer pci.Signer // nil until the change is submitted
 }
 
-func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path string, file *lint.File) error {
+func (opts *constitutionApplyOptions) applyInRegion(
+	cmd *cobra.Command, path string, file *lint.File, replace func(*cobra.Command, *ruleChange) error,
+) error {
 	home, err := target.HomeIfSetUp()
 	if err != nil {
 		return err
@@ -109,10 +116,6 @@ func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path str
 			change.document.Name)
 	}
 
-	replace := opts.replaceConstitution
-	if opts.layer() == effect.RegionLayer {
-		replace = opts.replaceRegionRules
-	}
 	if err := replace(cmd, change); err != nil {
 		return err
 	}
@@ -186,7 +189,14 @@ func (opts *constitutionApplyOptions) noteLocalWarnings(cmd *cobra.Command, path
 }
 
 func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, change *ruleChange) error {
-	next, err := operate.WithConstitution(change.document, change.file.Constitution)
+	// Somebody who may not read the status can still apply a policy.
+	active := wire.DocumentStatus{PolicyHash: change.document.PolicyHash()}
+	if status, err := change.region.Status(cmd.Context()); err == nil {
+		active = status.Document
+	}
+
+	marked := operate.MarkAsChosen(change.file.Constitution, active)
+	next, err := operate.WithConstitution(change.document, marked)
 	if err != nil {
 		return err
 	}
@@ -210,7 +220,11 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 	if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, change.path, lost); !agreed {
 		return cli.DeclinedError(cmd, err)
 	}
-	if !isDev && chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
+	if marked.PolicyHash() != change.file.Constitution.PolicyHash() {
+		cli.Note(cmd, "%s goes without the default rule %s. The label %s is added to record that, so the policy hash "+
+			"differs from the file's.", change.path, constitution.UndeclaredRule, effect.Undeclared)
+	}
+	if !isDev && chosen.PolicyHash() != marked.PolicyHash() {
 		cli.Note(cmd,
 			"Your region keeps limits.open_registration: %v, so its policy hash differs from the hash of %s.",
 			chosen.Limits.OpenRegistration, change.path)

@@ -35,7 +35,7 @@ machine) and project (bizra.yaml). Use --layer to select one.`,
   bizra replay --constitution policy.yaml --since 7d
   bizra constitution apply policy.yaml
   bizra constitution apply --layer region rules.yaml`,
-		newCmdConstitutionShow(), newCmdConstitutionApply())
+		newCmdConstitutionShow(), newCmdConstitutionApply(), newCmdConstitutionUpgrade())
 }
 
 type constitutionShowOptions struct {

@@ -89,6 +89,7 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 
 	workstation.WriteProtection(line, status.Protected, status.Unsigned)
 	writeUnproven(line, status.Unproven)
+	writeOutdatedPolicy(line, status)
 	if status.Receiver != "" {
 		line("export", "calls are sent to %s", terminal.Escape(status.Receiver))
 	}
@@ -107,6 +108,18 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 
 	writeDenied(line, status.Denied)
 	writeBacklog(line, status)
+}
+
+func writeOutdatedPolicy(line terminal.LineFunc, status *install.Status) {
+	if !status.PolicyOutdated {
+		return
+	}
+
+	advice := "run"
+	if status.Joined {
+		advice = "ask an operator to run"
+	}
+	line("policy", "lacks the default rule undeclared-tool: %s `bizra constitution upgrade`", advice)
 }
 
 // writeBacklog prints what waits, and what has failed in the background.

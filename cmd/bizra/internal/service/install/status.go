@@ -49,6 +49,7 @@ type Status struct {
 	Region         string            `json:"region"`
 	Federation     string            `json:"federation"`
 	Joined         bool              `json:"joined"`                        // the region is a team's
+	PolicyOutdated bool              `json:"policy_outdated,omitempty"`     // see [wire.DocumentStatus]
 	Entries        int64             `json:"entries"`                       // in the region's ledger
 	Problem        string            `json:"problem,omitempty"`             // why the region did not respond
 	Damage         string            `json:"damage,omitempty"`              // of the local region, with its repair
@@ -169,6 +170,7 @@ func (s *Status) readLedgerSize(ctx context.Context, c *client.Client) {
 	default:
 		s.Federation = n.Federation
 		s.Entries = n.Ledger.Size
+		s.PolicyOutdated = n.Document.PolicyOutdated
 		s.EmbeddingsDown = n.KeywordSearchOnly
 	}
 

@@ -123,6 +123,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 
 	steps := []func(context.Context) error{
 		run.createHomeDir, run.repairAndOpen, run.prepareRegion, run.startService, run.registerAgents,
+		run.upgradeConstitution,
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
