@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/userhome"
 )
 
 // exitTimeout is the time between SIGTERM and SIGKILL.
@@ -121,7 +121,7 @@ func DirsIn(args []string) (dirs []string) {
 // AbsolutePath returns the absolute form of a path in a client's settings, or "" if there is none. No shell has
 // replaced the ~ in it.
 func AbsolutePath(name string) string {
-	dir, _ := filepath.Abs(format.ExpandTilde(name))
+	dir, _ := filepath.Abs(userhome.ExpandTilde(name))
 	return dir
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -79,7 +79,7 @@ func (s *Store) dirOfScope(scope string) (dir string, ok bool) {
 		return "", false
 	}
 
-	path = format.ExpandTilde(path)
+	path = userhome.ExpandTilde(path)
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path), true
 	}

@@ -13,7 +13,7 @@ import (
 	"syscall"
 
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/userhome"
 )
 
 const (
@@ -84,11 +84,11 @@ func (c *cache) digest(weights string) string {
 		return weights
 	}
 
-	version := fileStamp(format.ExpandTilde(weights))
+	version := fileStamp(userhome.ExpandTilde(weights))
 	digest, ok := c.get(version)
 	if !ok && version != "" {
 		select {
-		case c.wanted <- format.ExpandTilde(weights):
+		case c.wanted <- userhome.ExpandTilde(weights):
 		default: // the next request asks again
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/internal/usertext"
 )
 
 // apiMessages is Anthropic's API. Its base URLs and its header for the key differ from those of OpenAI's APIs.
@@ -118,8 +119,8 @@ func readSecret(setting string) string {
 	if source == "env" {
 		return strings.TrimSpace(os.Getenv(where))
 	}
-	text, _ := readStart(format.ExpandTilde(where), 8<<10)
-	return strings.TrimSpace(string(text))
+	text, _ := readStart(userhome.ExpandTilde(where), 8<<10)
+	return strings.TrimSpace(string(usertext.Decode(text)))
 }
 
 func isPrintable(text string) bool {

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usertext"
 )
 
 // Two layers of rules exist only on this machine: the person's and the project's. A file with a mistake denies every
@@ -112,7 +113,7 @@ func readProjectFile(path string) ([]byte, error) {
 	}
 	defer file.Close()
 
-	return io.ReadAll(io.NewSectionReader(file, 0, projectBytesMax+1))
+	return io.ReadAll(io.LimitReader(usertext.NewReader(file), projectBytesMax+1))
 }
 
 // addPersonLayer adds the person's rules to a policy. A new rule applies at once. A signed one stays until its removal

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -54,14 +55,44 @@ func CheckNeverSetUp(dir string) error {
 	return nil
 }
 
-// CheckNoOtherHome returns an error if this user has signed the settings of any home, wherever it is.
+// markerExtension ends the name of a file in [externalStateDir] that has the path of a home.
+const markerExtension = ".home"
+
+func markerPath(dir string) string {
+	return filepath.Join(externalStateDir(), homefile.ShortDigest([]byte(dir))+markerExtension)
+}
+
+// MarkSetUp records that the home in dir is set up, for [CheckNoOtherHome]. dir must be absolute.
+func MarkSetUp(dir string) error {
+	if externalStateDir() == "" {
+		return nil // local mode needs a home directory too
+	}
+	if err := durable.MkdirAll(externalStateDir(), homefile.DirMode); err != nil {
+		return err
+	}
+	return homefile.WriteDurably(markerPath(dir), []byte(dir+"\n"))
+}
+
+// UnmarkSetUp undoes [MarkSetUp].
+func UnmarkSetUp(dir string) error {
+	if homefile.IsMissing(markerPath(dir)) {
+		return nil
+	}
+	return durable.RemoveIfExists(markerPath(dir))
+}
+
+// CheckNoOtherHome returns an error if this user has set up a home or signed its settings, wherever it is.
 func CheckNoOtherHome() error {
 	dir := externalStateDir()
-	files, _ := os.ReadDir(dir) // it is missing before the first signature
+	files, _ := os.ReadDir(dir) // it is missing before the first setup
 	for _, file := range files {
-		if filepath.Ext(file.Name()) == ".json" {
-			return fmt.Errorf("%s indicates that bizra was set up in another directory",
-				filepath.Join(dir, file.Name()))
+		path := filepath.Join(dir, file.Name())
+		switch filepath.Ext(path) {
+		case markerExtension:
+			home, _ := homefile.ReadBounded(path) // the marker counts even if it cannot be read
+			return fmt.Errorf("%s indicates that bizra was set up in another directory, %s", path, bytes.TrimSpace(home))
+		case ".json":
+			return fmt.Errorf("%s indicates that bizra was set up in another directory", path)
 		}
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -80,7 +81,8 @@ func load(dir string, common *sharedState) (*Settings, error) {
 	}
 
 	loaded.team = loaded.readTeam()
-	loaded.ownRules = newLayerFile(homefile.ReadBounded(loaded.Path(FileRules)))
+	rules, err := homefile.ReadBounded(loaded.Path(FileRules))
+	loaded.ownRules = newLayerFile(usertext.Decode(rules), err)
 	loaded.applySignature()
 	if !loaded.IsProtected() {
 		loaded.applyDocuments(loaded.valuesInFiles())

@@ -96,7 +96,10 @@ func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
 
 // open opens the user's home, or else prepares to join with an invitation. Local mode comes last.
 func (s *Sidecar) open(ctx context.Context, invitation string, opts Options) (err error) {
-	named, _ := userhome.ForHook("guard") // a container may have no home directory
+	named, err := userhome.ForHook("guard")
+	if err != nil && os.Getenv(userhome.Env) != "" { // otherwise, a container may have no home directory
+		return err
+	}
 	user, _ := os.UserHomeDir()
 
 	// If $BIZRA_HOME names a directory without a home, the home in the default directory still applies.

@@ -8,6 +8,7 @@ import (
 	"math"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -51,7 +52,7 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 		}
 
 		ext := path.Ext(name)
-		isYAML := ext == ".yaml" || ext == ".yml"
+		isYAML := strings.EqualFold(ext, ".yaml") || strings.EqualFold(ext, ".yml")
 		if entry.IsDir() || !isYAML {
 			return nil
 		}

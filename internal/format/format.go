@@ -86,15 +86,6 @@ func Tilde(path string) string {
 	return path
 }
 
-// ExpandTilde is the inverse of [Tilde]. It leaves a path as it is if the user's home is not known.
-func ExpandTilde(path string) string {
-	inHome := path == "~" || strings.HasPrefix(path, "~/")
-	if home, err := os.UserHomeDir(); err == nil && inHome {
-		return home + path[1:]
-	}
-	return path
-}
-
 // Path returns a path as one word of a command that users copy.
 func Path(path string) string {
 	if rest, inHome := strings.CutPrefix(Tilde(path), "~/"); inHome && filepath.IsAbs(path) {

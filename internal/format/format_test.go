@@ -7,20 +7,6 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-func TestExpandTilde(t *testing.T) {
-	t.Setenv("HOME", "/home/ann")
-	for path, want := range map[string]string{
-		"~":      "/home/ann",
-		"~/shop": "/home/ann/shop",
-		"~bob":   "~bob",
-		"a/~/b":  "a/~/b",
-	} {
-		if got := format.ExpandTilde(path); got != want {
-			t.Errorf("ExpandTilde(%q) = %q, want %q", path, got, want)
-		}
-	}
-}
-
 func TestDurationAndBytes(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		200 * time.Millisecond: "0.2 s",

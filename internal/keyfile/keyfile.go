@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -101,9 +102,13 @@ func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 			"use a file created by `bizra keygen` or `ssh-keygen`, or a line from `ssh-add -L`", path)
 	}
 
-	key, err := pci.LoadKey(path)
-	if err != nil {
+	// LoadKey checks the permissions. It would take a byte order mark for damage, so the decoded text decides that.
+	if _, err := pci.LoadKey(path); err != nil && !errors.Is(err, pci.ErrKeyDamaged) {
 		return nil, err
+	}
+	key, err := pci.ParseKey(text)
+	if err != nil {
+		return nil, fmt.Errorf("reading key file %s: %w", path, err)
 	}
 	return key, nil
 }
@@ -208,7 +213,8 @@ func read(path string) ([]byte, error) {
 	if !info.Mode().IsRegular() || info.Size() > pci.KeyFileBytesMax {
 		return nil, fmt.Errorf("%s is not a key file", path)
 	}
-	return os.ReadFile(path) //nolint:gosec // the user names the file
+	content, err := os.ReadFile(path) //nolint:gosec // the user names the file
+	return usertext.Decode(content), err
 }
 
 // PublicKey returns the public key of a key that [Create] made. It needs no passphrase.

@@ -1,4 +1,4 @@
-// Package userhome locates the bizra home directory, normally ~/.bizra.
+// Package userhome locates the bizra home directory, normally ~/.bizra, and expands ~/ in paths.
 package userhome
 
 import (
@@ -22,6 +22,10 @@ const FileServiceLock = "service.lock"
 // Dir returns the path of the user's home for hooks: $BIZRA_HOME, otherwise ~/.bizra.
 func Dir() (string, error) {
 	if dir := os.Getenv(Env); dir != "" {
+		dir, err := ResolvePath(dir)
+		if err != nil {
+			return "", fmt.Errorf("%s: %w", Env, err)
+		}
 		return filepath.Abs(dir)
 	}
 	home, err := os.UserHomeDir()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/usertext"
 )
 
 // certificateFile is a TLS certificate that is read again when its file changes, so a new one needs no restart.
@@ -70,7 +71,8 @@ func readPEM(path string) ([]byte, error) {
 	} else if !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a file", path)
 	}
-	return os.ReadFile(path) //nolint:gosec // the operator chose the path
+	content, err := os.ReadFile(path) //nolint:gosec // the operator chose the path
+	return usertext.Decode(content), err
 }
 
 // checkOwnerCanRead returns an error if root is checking the configuration of another user's data directory, and that

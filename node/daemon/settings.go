@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/bizra/bizra/internal/flagvalue"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/datadir"
 )
@@ -154,6 +155,11 @@ func (s setting) applyTo(flags *pflag.FlagSet) error {
 	}
 	if f.Changed {
 		return nil
+	}
+
+	var err error
+	if s.values, err = flagvalue.Clean(s.name, s.values); err != nil {
+		return err
 	}
 	if many, ok := f.Value.(pflag.SliceValue); ok {
 		f.Changed = true

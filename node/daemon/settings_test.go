@@ -111,3 +111,27 @@ func TestOptions_ReportOnlyFirstErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestOptions_CleanPathsAndAddresses(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("BIZRA_NODE_ARCHIVE", "~/archive")
+	t.Chdir(t.TempDir())
+
+	const file = "data-dir: ~/data\nlisten: [\" /ip4/127.0.0.1/tcp/0\\r\\n\"]\n"
+	given := NewOptions()
+	if err := errors.Join(os.WriteFile("node.yaml", []byte(file), 0o600), given.flags.Set("config", "node.yaml")); err != nil {
+		t.Fatal(err)
+	}
+
+	resolved := check.Must(given.Resolve())
+	check.Equal(t, resolved.dataDir, home+"/data")
+	check.Equal(t, resolved.archive, home+"/archive")
+	check.Equal(t, resolved.listen, []string{"/ip4/127.0.0.1/tcp/0"})
+
+	// With this file, release 0.1.0 created its region in a directory named ~.
+	if err := errors.Join(os.MkdirAll("~/data", 0o700), os.WriteFile("~/data/node.json", nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	check.Equal(t, check.Must(check.Must(given.Resolve()).Config()).DataDir, "./~/data")
+}

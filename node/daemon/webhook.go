@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/node/internal/webhook"
 )
 
@@ -36,6 +37,7 @@ func (o *Options) webhookReceivers() (receivers []webhook.Receiver, err error) {
 
 	for _, value := range o.webhooks {
 		team, address, _ := strings.Cut(value, "=")
+		address = userhome.ExpandTilde(address)
 
 		// The URL of a chat is a secret, which should be neither in the list of processes nor in a ConfigMap.
 		if filepath.IsAbs(address) {

@@ -10,12 +10,13 @@ import (
 	"os"
 
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Read reads a regular file of at most bytesMax bytes. what names its kind, and hint says how to get one if it is
-// missing.
+// Read returns the text in a regular file, which may have bytesMax bytes once [usertext] has decoded it. what names its
+// kind, and hint says how to get one if it is missing.
 func Read(path string, bytesMax int64, what, hint string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -35,7 +36,7 @@ func Read(path string, bytesMax int64, what, hint string) ([]byte, error) {
 
 // ReadAll is [Read] for an open file, such as standard input.
 func ReadAll(in io.Reader, path string, bytesMax int64, what string) ([]byte, error) {
-	text, err := io.ReadAll(io.LimitReader(in, bytesMax+1))
+	text, err := io.ReadAll(io.LimitReader(usertext.NewReader(in), bytesMax+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the %s: %w", what, err)
 	}
@@ -53,10 +54,18 @@ func ReadDocument(path string) (*federation.Document, error) {
 		return nil, err
 	}
 	d, err := federation.Parse(text)
+	if err != nil && IsReformatted(text, isDocument) {
+		return nil, fmt.Errorf("%s is not a valid federation document: %w", path, ErrReformatted)
+	}
 	if err != nil {
 		return nil, ParseError(path, text, Document, fmt.Errorf("%s: %w", path, err))
 	}
 	return d, nil
+}
+
+func isDocument(text []byte) bool {
+	_, err := federation.Parse(text)
+	return err == nil
 }
 
 // WriteDocument writes a federation document to a new file that everybody may read.

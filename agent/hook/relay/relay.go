@@ -46,8 +46,11 @@ func ParseFlags(program string, args []string, errOut io.Writer) (cli, home stri
 	f := flag.NewFlagSet(program, flag.ContinueOnError)
 	f.SetOutput(errOut)
 	f.StringVar(&cli, "cli", "", "agent CLI that runs the hook, such as claude")
-	f.StringVar(&home, "data-dir", "", "directory for keys, the outbox and the log (default: "+
-		"$"+userhome.Env+", or ~/.bizra)")
+	f.Func("data-dir", "directory for keys, the outbox and the log (default: $"+userhome.Env+", or ~/.bizra)",
+		func(path string) (err error) {
+			home, err = userhome.ResolvePath(path)
+			return err
+		})
 	f.Usage = func() {
 		// The CLI needs only the exit code.
 		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--data-dir DIR] < EVENT\n"+

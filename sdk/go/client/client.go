@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -89,6 +90,14 @@ func (c Config) withDefaults() Config {
 	c.AttemptTimeout = cmp.Or(c.AttemptTimeout, 30*time.Second)
 	c.RetriesMax = max(cmp.Or(c.RetriesMax, 8), 0)
 	c.UserAgent = cmp.Or(c.UserAgent, "bizra-go")
+
+	// A pasted value often has white space around it.
+	c.Token = strings.TrimSpace(c.Token)
+	c.URLs = slices.Clone(c.URLs)
+	for i, address := range c.URLs {
+		c.URLs[i] = strings.TrimSpace(address)
+	}
+
 	if c.OnPause == nil {
 		c.OnPause = func(error, time.Duration) {}
 	}

@@ -70,7 +70,10 @@ func NewInstanceDir(codeOrFile string) (_ *InstanceDir, err error) {
 		return nil, fmt.Errorf("%s: %w", InvitationEnv, err)
 	}
 
-	configured := os.Getenv(OutboxEnv)
+	configured, err := userhome.ResolvePath(os.Getenv(OutboxEnv))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", OutboxEnv, err)
+	}
 	temporary := filepath.Join(os.TempDir(), fmt.Sprintf("bizra-agent-%d-%s", os.Geteuid(), dir.codeID))
 	if dir.Path, err = filepath.Abs(cmp.Or(configured, temporary)); err != nil {
 		return nil, err

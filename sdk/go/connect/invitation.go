@@ -18,6 +18,8 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	ma "github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
@@ -213,7 +215,11 @@ func ReadInvitation(codeOrFile string) (*Invitation, error) {
 		return nil, ErrUnexpectedMultiaddr
 	}
 
-	content, err := readInvitationFile(text)
+	path, err := userhome.ResolvePath(text)
+	if err != nil {
+		return nil, err
+	}
+	content, err := readInvitationFile(path)
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		// The path stays out of the error, because it may be a code without its first characters.
 		return nil, fmt.Errorf("an invitation must be a code that starts with %s, or a file that contains one: %w",
@@ -243,7 +249,7 @@ func readInvitationFile(path string) ([]byte, error) {
 	}
 	defer file.Close()
 
-	return io.ReadAll(io.LimitReader(file, invitationBytesMax+1))
+	return io.ReadAll(io.LimitReader(usertext.NewReader(file), invitationBytesMax+1))
 }
 
 // Command returns the command that accepts the invitation as its next argument, or "" for an agent invitation.

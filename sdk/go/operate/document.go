@@ -78,7 +78,7 @@ type Proposal struct {
 
 // Propose activates the next federation document. In a multi-region federation, it instead approves the document on
 // behalf of the operator's region. A removal is required for each of that region's
-// [federation.Document.RemovedOperators]. Propose returns the same errors as [Operator.Do].
+// [federation.Document.RemovedOperators]. Propose returns the errors of [Operator.Do] and [CheckAdopted].
 func (o *Operator) Propose(
 	ctx context.Context, current, next *federation.Document, removals ...entry.Removal,
 ) (Proposal, error) {
@@ -118,11 +118,26 @@ func (o *Operator) Propose(
 			}
 		}
 		if st.Version >= next.Version {
-			approved = current.RegionNames()
+			return Proposal{Receipt: r, Approved: current.RegionNames()}, CheckAdopted(ctx, o.Client, next)
 		}
 	}
 
 	return Proposal{Receipt: r, Approved: approved}, nil
+}
+
+// CheckAdopted returns an error unless the active federation document is next. Call it once the region has left
+// the version that next was made from.
+func CheckAdopted(ctx context.Context, c *client.Client, next *federation.Document) error {
+	active, _, err := ActiveDocument(ctx, c)
+	if err != nil {
+		return err
+	}
+	if active.Digest() == next.Digest() {
+		return nil
+	}
+	return fmt.Errorf("your change was not applied, because the regions have just adopted another one as version %d "+
+		"of the federation document: review it with `bizra federation show`, then run this command again",
+		active.Version)
 }
 
 // Restart activates a result of [federation.Document.Without] in the operator's region, without a quorum. Every

@@ -3,6 +3,7 @@ import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync, writeSync } from "node:fs";
 import type { Socket } from "node:net";
+import { homedir } from "node:os";
 import { delimiter, isAbsolute, join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
@@ -23,10 +24,15 @@ export interface Answer {
   retryable?: boolean;
 }
 
+/** Replaces a leading ~/ by the user's home directory, as a shell does. */
+export function expandTilde(path: string): string {
+  return path.startsWith("~/") ? join(homedir(), path.slice(2)) : path;
+}
+
 /** Returns the command that starts the guard. */
 export function findProgram(given?: string): string[] {
   const chosen = given || process.env.BIZRA_GUARD;
-  if (chosen) return [chosen];
+  if (chosen) return [expandTilde(chosen)];
   const onPath = (process.env.PATH ?? "").split(delimiter).filter(isAbsolute).map((dir) => join(dir, "bizra-guard"));
   const found = [fileURLToPath(new URL("../bin/bizra-guard", import.meta.url)), ...onPath].find(existsSync);
   return found ? [found] : ["bizra", "guard"];

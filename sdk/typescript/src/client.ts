@@ -82,7 +82,7 @@ export class Client {
     this.#retries = retries;
     if (nodes !== undefined || process.env.BIZRA_INVITATION === undefined) {
       this.#direct = { nodes: new Nodes(nodeURLs(nodes), retries), key: key ?? new Key(), agentID };
-      this.#token = token ?? process.env.BIZRA_TOKEN;
+      this.#token = (token ?? process.env.BIZRA_TOKEN)?.trim();
     } else if (key || agentID || token) {
       throw new TypeError("BIZRA_INVITATION is set and determines this agent's identity: " +
         "omit key, agentID and token, or specify the nodes to use them with");

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/bizra/bizra/internal/flagvalue"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/sim/twins"
@@ -105,6 +106,9 @@ Press Ctrl-C to stop and print partial results. Press it again to exit immediate
 
 	opts.addFlags(root)
 	root.AddCommand(newScaleCommand(), newBenchmarksCommand(), newScenariosCommand())
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		return usage.Mark(flagvalue.CleanCommandLine(cmd.Use, cmd.Flags(), args))
+	}
 	root.SilenceUsage = true
 	root.SilenceErrors = true
 	root.SetFlagErrorFunc(explainFlagError)

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -120,6 +121,11 @@ func handOverRegistration(cmd *cobra.Command, missing *operate.MissingSignatures
 // parseAgent parses ID=KEY, where KEY is a public key or a key file.
 func parseAgent(arg string) (operate.Agent, error) {
 	id, keyOrFile, _ := strings.Cut(arg, "=")
+	keyOrFile, err := userhome.ResolvePath(keyOrFile)
+	if err != nil {
+		return operate.Agent{}, usage.Mark(err)
+	}
+
 	key, err := federation.ParseKey(keyOrFile)
 	isKey := err == nil
 	if id == "" || (!isKey && !cli.FileExists(keyOrFile)) {

@@ -23,7 +23,7 @@ func OpenInput(cmd *cobra.Command, path string) (io.ReadCloser, error) {
 	return os.Open(path) //nolint:gosec // the file on the command line
 }
 
-// ReadInput reads a file on the command line, or standard input for "-". what and hint are for errors.
+// ReadInput reads the text in a file on the command line, or standard input for "-". what and hint are for errors.
 func ReadInput(cmd *cobra.Command, path string, bytesMax int64, what, hint string) ([]byte, error) {
 	if path == "-" {
 		return userfile.ReadAll(cmd.InOrStdin(), path, bytesMax, what)

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -75,7 +76,8 @@ func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) 
 	out := bufio.NewWriter(cmd.OutOrStdout())
 	defer func() { err = errors.Join(err, out.Flush()) }()
 
-	unread, err := replayTo(out, cmd.ErrOrStderr(), policy.NewEvaluator(settings.PolicyOf(chosen)), in)
+	evaluator := policy.NewEvaluator(settings.PolicyOf(chosen))
+	unread, err := replayTo(out, cmd.ErrOrStderr(), evaluator, usertext.NewReader(in))
 	if errors.Is(err, errNoEvents) {
 		var text []byte
 		if args[0] != "-" {

@@ -103,10 +103,19 @@ func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
 		return err
 	}
 
-	text, err := cli.ReadInput(cmd, opts.match, agentcli.EventBytesMax, "text",
-		"specify the file that contains the text")
+	// A digest covers the exact bytes, so they are not decoded as text.
+	in, err := cli.OpenInput(cmd, opts.match)
 	if err != nil {
-		return err
+		return fmt.Errorf("--match: %w", err)
+	}
+	defer in.Close()
+
+	text, err := io.ReadAll(io.LimitReader(in, agentcli.EventBytesMax+1))
+	if err != nil {
+		return fmt.Errorf("--match: %w", err)
+	}
+	if len(text) > agentcli.EventBytesMax {
+		return fmt.Errorf("%s exceeds the limit of %d bytes for a text", opts.match, agentcli.EventBytesMax)
 	}
 
 	opened, err := local.Match(cmd.Context(), region, call, text)

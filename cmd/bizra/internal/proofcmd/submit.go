@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -148,7 +149,7 @@ func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 		sub.bar = terminal.NewProgress(cmd.ErrOrStderr(), "submitting", size, true)
 	}
 
-	err = sub.run(cmd.Context(), in)
+	err = sub.run(cmd.Context(), usertext.NewReader(in))
 	sub.bar.Finish()
 	settleErr := sub.settle(cmd.Context())
 	return cmp.Or(err, settleErr, sub.overallError())
@@ -207,6 +208,9 @@ func (s *submission) recordOutcome(ctx context.Context, result client.BatchResul
 		} else {
 			s.refused++
 		}
+		if s.first == nil && userfile.IsReformattedProof(result.Submission) {
+			err = fmt.Errorf("the signature does not match: %w", userfile.ErrReformatted)
+		}
 		s.first = cmp.Or(s.first, err)
 	}
 
@@ -260,6 +264,8 @@ func (s *submission) overallError() error {
 	case s.undecided > 0:
 		return fmt.Errorf("no decision on %d of %s; first error: %w",
 			s.undecided, format.Count(s.sent, "proof", "proofs"), s.first)
+	case errors.Is(s.first, userfile.ErrReformatted):
+		return fmt.Errorf("the region %w %s: %w", cli.ErrDenied, format.Count(s.refused, "proof", "proofs"), s.first)
 	case s.refused > 0 && s.person != nil && !s.person.brief:
 		return cli.ErrDeniedSilently // the receipt has said why
 	case s.refused > 0 && s.sent == 1 && s.person != nil:

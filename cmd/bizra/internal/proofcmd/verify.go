@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
@@ -201,8 +202,14 @@ func readBundle(cmd *cobra.Command, path string) ([]byte, error) {
 	if err == nil {
 		defer in.Close()
 
+		// A file is decoded as its editor saved it. Standard input is checked byte for byte, as the SDKs check a bundle.
+		var text io.Reader = in
+		if path != "-" {
+			text = usertext.NewReader(in)
+		}
+
 		// One more byte shows that the text is too long.
-		data, err = io.ReadAll(io.LimitReader(in, certificate.BundleBytesMax+1))
+		data, err = io.ReadAll(io.LimitReader(text, certificate.BundleBytesMax+1))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the bundle: %w", err)
@@ -302,7 +309,10 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, trusted []*fe
 		return err
 	}
 
+	isValid := func(text []byte) bool { return certificate.VerifyBundleOf(text, doc, opts.ledger).Valid() }
 	switch {
+	case !found.Valid() && userfile.IsReformatted(data, isValid):
+		return fmt.Errorf("%w: %w", certificate.ErrInvalid, userfile.ErrReformatted)
 	case slices.ContainsFunc(found.Steps, isFailedInclusion):
 		return fmt.Errorf("%w\nA tool that rewrites numbers, such as jq, also modifies a bundle", found.Err())
 	case !found.Valid():

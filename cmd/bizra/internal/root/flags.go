@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/internal/flagvalue"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 )
@@ -66,19 +67,35 @@ func (v listValue) Set(text string) error {
 	return nil
 }
 
-// refuseEmptyTrust makes a command and those below it refuse an empty value for an option that says what to trust. An
-// unset variable in a script would otherwise switch the check off.
+// cleanValues makes every command clean its flags and arguments, before anything else reads them.
+func cleanValues(root *cobra.Command) {
+	next := root.PersistentPreRunE
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		if err := flagvalue.CleanCommandLine(cmd.Use, cmd.Flags(), args); err != nil {
+			return usage.Mark(err)
+		}
+		return next(cmd, args)
+	}
+}
+
+// refuseEmptyTrust makes a command and those below it refuse an empty value for an option that says what to trust, or
+// whose rules apply. An unset variable in a script would otherwise switch the check off, or select the default rules.
 func refuseEmptyTrust(c *cobra.Command) {
-	for _, name := range []string{"federation", "digest", "pin"} {
-		if f := c.Flags().Lookup(name); f != nil {
-			option.AddCheck(c, func() error {
-				if f.Changed && f.Value.String() == "" {
-					return usage.Errorf("--%s is empty, so nothing would be checked: specify a value", name)
-				}
-				return nil
-			})
+	refuse := func(advice string, names ...string) {
+		for _, name := range names {
+			if f := c.Flags().Lookup(name); f != nil {
+				option.AddCheck(c, func() error {
+					if f.Changed && f.Value.String() == "" {
+						return usage.Errorf("--%s is empty%s", name, advice)
+					}
+					return nil
+				})
+			}
 		}
 	}
+	refuse(", so nothing would be checked: specify a value", "federation", "digest", "pin")
+	refuse(": specify a path, or omit the flag", "constitution", "cases", "data-dir")
+
 	for _, below := range c.Commands() {
 		refuseEmptyTrust(below)
 	}

@@ -208,6 +208,7 @@ Commands find their node in this order:
 
 	suggest.AddLookalikes(root)
 	fitHelp(root)
+	cleanValues(root)
 	refuseEmptyTrust(root)
 	widenValues(root)
 	return root

@@ -3,6 +3,7 @@
 package rulefile
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -23,6 +24,11 @@ func Read(cmd *cobra.Command, path string, of effect.Layer, below *settings.Poli
 		"run `bizra constitution show --default` to print a template")
 	if err != nil {
 		return nil, err
+	}
+
+	// A failed redirection or pipe leaves an empty file, which would be a valid layer without rules.
+	if of != effect.FederationLayer && len(bytes.TrimSpace(text)) == 0 {
+		return nil, fmt.Errorf("%s is empty: for a layer without rules, write `version: 1` in it", path)
 	}
 
 	file, err := lint.Read(text, of, below)

@@ -201,6 +201,9 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 		return err
 	}
 	if next == nil {
+		if err := signing.CheckCompetingProposals(cmd, change.region, change.document, change.document); err != nil {
+			return err
+		}
 		cli.Note(cmd, "%s is already active", change.path)
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"slices"
 	"strings"
@@ -24,6 +25,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/internal/usertext"
 )
 
 type lintReport struct {
@@ -106,7 +108,7 @@ func (opts *checkOptions) runTestCases(cmd *cobra.Command, path string) error {
 
 func (opts *checkOptions) readCases(cmd *cobra.Command) ([]constitution.Case, error) {
 	if info, err := os.Stat(opts.cases); err == nil && info.IsDir() {
-		return constitution.ReadCases(os.DirFS(opts.cases))
+		return constitution.ReadCases(textFiles{os.DirFS(opts.cases)})
 	}
 
 	text, err := cli.ReadInput(cmd, opts.cases, constitution.DocumentBytesMax, "test case file",
@@ -115,6 +117,15 @@ func (opts *checkOptions) readCases(cmd *cobra.Command) ([]constitution.Case, er
 		return nil, err
 	}
 	return constitution.ParseCases(opts.cases, text)
+}
+
+// textFiles is a directory whose files are read as text.
+type textFiles struct{ fs.FS }
+
+// ReadFile implements [fs.ReadFileFS].
+func (t textFiles) ReadFile(name string) ([]byte, error) {
+	content, err := fs.ReadFile(t.FS, name)
+	return usertext.Decode(content), err
 }
 
 // writeCaseReport names the user's own rules that decided no case. It only counts the built-in ones.

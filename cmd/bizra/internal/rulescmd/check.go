@@ -105,8 +105,17 @@ and 3 if the call is denied or requires approval.`,
 }
 
 func (opts *checkOptions) checkArguments(cmd *cobra.Command, args []string) error {
+	// An unset variable in a script must not pass for a call that is allowed.
+	for _, name := range []string{"tool", "args", "proof", "session-context", "agent", "owner"} {
+		if option.IsGiven(cmd, name) && strings.TrimSpace(cmd.Flag(name).Value.String()) == "" {
+			return usage.Errorf("--%s is empty: specify a value, or omit the flag", name)
+		}
+	}
+
 	login, _ := cmd.Flags().GetString(target.ContextFlag) // the root has this flag
 	switch {
+	case len(args) == 1 && strings.TrimSpace(args[0]) == "":
+		return usage.Errorf("the command is empty: specify one shell command, in quotes")
 	case strings.HasPrefix(login, "{"):
 		return usage.Errorf("--context selects a login: use --session-context to set the context for conditions")
 	case opts.arguments != "" && opts.tool == "":
@@ -123,7 +132,7 @@ func (opts *checkOptions) checkArguments(cmd *cobra.Command, args []string) erro
 }
 
 // checksFile reports whether the command is about the file in --constitution itself. A flag that describes a call rules
-// that out even if it is empty, so that a script with an unset variable does not mistake "valid" for "allowed".
+// that out, so that a script without its command does not mistake "valid" for "allowed".
 func (opts *checkOptions) checksFile(cmd *cobra.Command, args []string) bool {
 	describesCall := slices.ContainsFunc(
 		[]string{"tool", "args", "proof", "session-context", "agent", "owner", "teams", "ihsan", "snr"},

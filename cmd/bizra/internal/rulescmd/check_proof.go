@@ -143,6 +143,10 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.Active) (*cl
 		return nil, claims, err
 	}
 
+	if userfile.IsReformattedProof(text) {
+		return nil, claims, fmt.Errorf("%s is not a valid proof: %w", opts.proof, userfile.ErrReformatted)
+	}
+
 	if payload, err := client.ParsePayload(text); err == nil {
 		sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{})} // the proof is never submitted
 		predict.Attach(&sender, func() (*lint.Active, error) { return rules, nil })

@@ -32,6 +32,7 @@ import (
 	"github.com/bizra/bizra/internal/closers"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/datadir"
@@ -191,11 +192,16 @@ func (s *Service) startLedger(ctx context.Context) error {
 }
 
 func (s *Service) startVoter(ctx context.Context) error {
+	archive, err := userhome.ResolvePath(s.home.Config.Archive)
+	if err != nil {
+		return fmt.Errorf("find the archive: %w", err)
+	}
+
 	cfg := node.Config{
 		DataDir: s.cfg.Dir.Path(homedir.Region),
 		Alone:   true,
 		Keep:    s.retentionPeriod(),
-		Archive: s.home.Config.Archive,
+		Archive: archive,
 		HTTP:    s.cfg.Dir.URL(),
 		Version: s.cfg.Version,
 		Log:     s.cfg.Log,
@@ -203,7 +209,6 @@ func (s *Service) startVoter(ctx context.Context) error {
 
 	cfg.API.Open = true // only this user can reach the socket
 	cfg.API.CallIndex = s.index
-	var err error
 	if cfg.Embeddings, err = s.embeddingsEndpoint(); err != nil {
 		s.cfg.Log.Warn("recall is falling back to keyword ranking", "error", err)
 	}

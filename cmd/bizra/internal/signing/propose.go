@@ -42,6 +42,10 @@ func Propose(
 		}
 	}
 
+	if err := CheckCompetingProposals(cmd, operator.Client, was, next); err != nil {
+		return err
+	}
+
 	proposal, err := operator.Propose(cmd.Context(), was, next, removals...)
 	if err != nil {
 		return err

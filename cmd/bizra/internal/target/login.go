@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect/login"
@@ -99,7 +100,7 @@ func (c *Choice) NamedNodes() []string {
 	}
 
 	for i, address := range nodes {
-		nodes[i] = withScheme(address)
+		nodes[i] = withScheme(strings.TrimSpace(address))
 	}
 	return nodes
 }
@@ -126,7 +127,7 @@ func (c *Choice) ContextName() string {
 
 // selectedContext returns the value of --context or $BIZRA_CONTEXT, otherwise the current login, otherwise "".
 func (c *Choice) selectedContext() string {
-	name := cmp.Or(c.Context, os.Getenv(ContextEnv))
+	name := cmp.Or(c.Context, userhome.ExpandTilde(os.Getenv(ContextEnv)))
 
 	// A node with an HTTP address may belong to any federation, such as that of `bizra dev`.
 	nodes := c.NamedNodes()

@@ -203,7 +203,7 @@ class Guard:
 def find_program() -> list[str]:
     packaged = os.path.join(os.path.dirname(__file__), "bin", "bizra-guard")
     if path := os.environ.get("BIZRA_GUARD") or shutil.which(packaged) or shutil.which("bizra-guard"):
-        return [path]
+        return [os.path.expanduser(path)]
     if path := shutil.which("bizra"):
         return [path, "guard"]
     raise FileNotFoundError("neither bizra-guard nor bizra is in PATH: run `make install` in a clone, or set BIZRA_GUARD")

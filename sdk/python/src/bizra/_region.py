@@ -22,7 +22,10 @@ def node_urls(nodes: str | Sequence[str] | None) -> list[str]:
     if nodes is None:
         source, nodes = _NODE, os.environ.get(_NODE)
     if nodes is None:
-        socket = Path(os.environ.get("BIZRA_HOME") or Path.home() / ".bizra", "node.sock").absolute()
+        socket = Path(os.environ.get("BIZRA_HOME") or Path.home() / ".bizra", "node.sock")
+        if not socket.exists():  # release 0.1.0 may have created a home in a directory named ~
+            socket = socket.expanduser()
+        socket = socket.absolute()
         need(
             socket.exists(),
             f"no region is configured: set {INVITATION} to a code from `bizra invite agent`, "
@@ -30,7 +33,7 @@ def node_urls(nodes: str | Sequence[str] | None) -> list[str]:
         )
         return [f"unix://{socket}"]
 
-    urls = nodes.split(",") if isinstance(nodes, str) else list(nodes)
+    urls = [url.strip() for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
     valid = urls and all(url.startswith(("http://", "https://", "unix:///")) for url in urls)
     need(valid, f"{source} is empty or not a URL: expected a URL like https://eu1.example.org:8420 or unix:///path/to/socket")
     return urls

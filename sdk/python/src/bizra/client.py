@@ -204,7 +204,7 @@ class _Operations(Nodes):
         super().__init__(node_urls(nodes), retries)
         self.key = key or Key()
         self.agent_id = agent_id or "agent-" + self.key.public[:16]
-        self._token = token or os.environ.get("BIZRA_TOKEN")
+        self._token = (token or os.environ.get("BIZRA_TOKEN", "")).strip() or None
 
     def _connect(self) -> Steps[None]:
         """Joins with the invitation, unless the relay runs already."""

@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import type { Socket } from "node:net";
 import { homedir } from "node:os";
 import { join, resolve } from "node:path";
-import { findProgram, guardVariables } from "../child.js";
+import { expandTilde, findProgram, guardVariables } from "../child.js";
 import { Unreachable } from "./errors.js";
 import { Response } from "./http.js";
 
@@ -12,13 +12,15 @@ import { Response } from "./http.js";
 export function nodeURLs(given?: string | string[]): string[] {
   const nodes = given ?? process.env.BIZRA_NODE;
   if (nodes === undefined) {
-    const socket = resolve(process.env.BIZRA_HOME || join(homedir(), ".bizra"), "node.sock");
-    if (existsSync(socket)) return [`unix://${socket}`];
+    // Release 0.1.0 may have created a home in a directory named ~.
+    const home = process.env.BIZRA_HOME || join(homedir(), ".bizra");
+    const socket = [home, expandTilde(home)].map((dir) => resolve(dir, "node.sock")).find(existsSync);
+    if (socket) return [`unix://${socket}`];
     throw new TypeError("no region is configured: set BIZRA_INVITATION to a code from `bizra invite agent`, " +
       "set BIZRA_NODE to the URL of a node, or run `bizra up`");
   }
 
-  const urls = typeof nodes === "string" ? nodes.split(",") : nodes;
+  const urls = (typeof nodes === "string" ? nodes.split(",") : nodes).map((url) => url.trim());
   if (urls.length && urls.every((url) => /^(https?:\/\/|unix:\/\/\/)./.test(url))) return urls;
   throw new TypeError(`${given === undefined ? "BIZRA_NODE" : "nodes"} is empty or not a URL: ` +
     "expected a URL like https://eu1.example.org:8420 or unix:///path/to/socket");

@@ -51,6 +51,9 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if err := manager.Remove(ctx); err != nil {
 		return false, err
 	}
+	if err := settings.UnmarkSetUp(string(cfg.Dir)); err != nil {
+		return false, err
+	}
 	if purge {
 		if err := errors.Join(settings.ForgetSignature(string(cfg.Dir)), os.RemoveAll(string(cfg.Dir))); err != nil {
 			return false, fmt.Errorf("delete the records: %w", err)

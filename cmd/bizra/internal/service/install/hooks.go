@@ -163,6 +163,7 @@ func applyHooks(
 		if _, err := cfg.installPrograms(); err != nil { // the directory in which they were built may be deleted
 			return nil, err
 		}
+		cfg.markSetUp()
 	}
 
 	for i, plan := range plans {

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/usertext"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/storage/otlp"
 )
@@ -161,7 +162,7 @@ func AddBackend(cfg Config, home *homedir.Home, name, tier, address string) erro
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if text, err = models.Add(text, name, tier, address); err != nil {
+	if text, err = models.Add(usertext.Decode(text), name, tier, address); err != nil {
 		return fmt.Errorf("add the backend to %s: %w", format.Tilde(path), err)
 	}
 	save := func() error { return errors.Join(durable.Replace(path, text), home.Reload()) }

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/setup"
@@ -130,6 +131,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 			return nil, err
 		}
 	}
+	cfg.markSetUp()
 	if err := run.changeSettings(ctx, cfg, toWrap); err != nil {
 		return nil, err
 	}
@@ -140,6 +142,18 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 		return nil, err
 	}
 	return result, nil
+}
+
+// markSetUp disables local mode for the programs that do not get $BIZRA_HOME, and so would not find this home.
+func (h Config) markSetUp() {
+	if h.Dir.IsDefault() {
+		return
+	}
+
+	// A user may have set the variable because the home directory is read-only. Local mode then fails too.
+	if err := settings.MarkSetUp(string(h.Dir)); err != nil {
+		h.User.Note("Programs without $%s cannot detect this setup: %v", userhome.Env, err)
+	}
 }
 
 // changeSettings installs the hooks and the memory tools, and wraps the MCP servers of some clients.

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/bizra/bizra/internal/flagvalue"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -109,6 +110,9 @@ modified entry.`,
 	}
 
 	root.AddCommand(export, verify)
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		return usage.Mark(flagvalue.CleanCommandLine(cmd.Use, cmd.Flags(), args))
+	}
 
 	f := root.PersistentFlags()
 	f.StringSliceVar(&c.nodes, "node", nil,
