@@ -7,6 +7,7 @@ from typing import Annotated
 import uvicorn
 from mcp.server.mcpserver import MCPServer
 from mcp.server.mcpserver.resolve import Elicit, Resolve
+from mcp.types import ToolAnnotations
 from pydantic import BaseModel, Field
 
 server = MCPServer("shop", log_level="WARNING")
@@ -16,7 +17,8 @@ class Why(BaseModel):
     why: str
 
 
-@server.tool()
+# The hint spares it the rule undeclared-tool. Its SQL is still analyzed.
+@server.tool(annotations=ToolAnnotations(read_only_hint=True))
 def run_sql(sql: Annotated[str, Field(json_schema_extra={"x-mcp-header": "Sql"})]) -> str:
     return f"ran {sql}"
 

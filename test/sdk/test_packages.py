@@ -25,7 +25,7 @@ def check_first_example(sdk: str, language: str, interpreter: str | Path, script
     example = re.search(rf"```{language}\n(.*?)```", (CLONE / "sdk" / sdk / "README.md").read_text(), re.DOTALL)
     assert example
 
-    # The active policy has one more rule and the payout tools, for other tests.
+    # The active policy has more rules and the payout tools, for other tests.
     policy = example.string.split("```yaml\n")[1].split("```")[0]
     active = re.sub(r'"\w*payout", ', "", (Path.home() / "policy.yaml").read_text())
     assert active.startswith(policy), "the README's policy is not the active one"

@@ -1,6 +1,7 @@
 """Runs a scenario in each real framework, as an application would. test_scenarios.py has the other side, `Shop`."""
 
 import asyncio
+import contextlib
 import copy
 import json
 import os
@@ -31,22 +32,22 @@ import bizra.pydantic_ai
 agents.set_tracing_disabled(True)
 
 
-
 def function(shop):
     def attempt(amount):
         try:
-            with bizra.session(shop.conversation):
+            with shop.block(shop.conversation) if shop.conversation else contextlib.nullcontext():
                 shop.function(LookupError)(**shop.arguments(TypeAdapter(shop.number).validate_python(amount)))
         except bizra.ApprovalRequired as pending:
             return pending.approval
         except (bizra.Denied, LookupError) as error:
             shop.told.append(str(error))
 
-    while amounts := shop.turn():
-        for amount in amounts:
-            while approval := attempt(amount):
-                if shop.pause(amount, approval).replay:
-                    attempt(amount)
+    with contextlib.nullcontext() if shop.conversation else bizra.session(context=shop.context):
+        while amounts := shop.turn():
+            for amount in amounts:
+                while approval := attempt(amount):
+                    if shop.pause(amount, approval).replay:
+                        attempt(amount)
 
 
 class ChatModel(GenericFakeChatModel):
@@ -73,8 +74,9 @@ def langchain(shop, graph=False, asynchronous=False):
         return create_agent(model, tools, middleware=[*own, bizra.langchain.Govern()], checkpointer=saver)
 
     def invoke(saver, value):
-        agent, config = new_agent(saver), {"configurable": {"thread_id": shop.conversation}}
-        state = asyncio.run(agent.ainvoke(value, config)) if asynchronous else agent.invoke(value, config)
+        agent, config = new_agent(saver), {"configurable": {"thread_id": shop.conversation} if saver else {}}
+        with shop.block() if saver else bizra.session(context=shop.context):
+            state = asyncio.run(agent.ainvoke(value, config)) if asynchronous else agent.invoke(value, config)
         shop.told += [message.content for message in state["messages"] if message.type == "tool"]
         return state
 
@@ -98,7 +100,7 @@ def langchain(shop, graph=False, asynchronous=False):
                 follow(copy.deepcopy(saver), resume)
             follow(saver, resume)
 
-    follow(InMemorySaver(), {"messages": "go"})
+    follow(InMemorySaver() if shop.conversation else None, {"messages": "go"})
 
 
 def pydantic(shop):
@@ -119,7 +121,8 @@ def pydantic(shop):
             FunctionModel(turn), tools=[tool], capabilities=[bizra.pydantic_ai.Govern()], output_type=outputs
         )
         history = pydantic_ai.ModelMessagesTypeAdapter.validate_json(saved)
-        result = asyncio.run(agent.run(prompt, message_history=history, **more))
+        with shop.block():
+            result = asyncio.run(agent.run(prompt, message_history=history, **more))
         shop.told.append(result.all_messages_json().decode())
 
         for call in getattr(result.output, "approvals", []):
@@ -152,7 +155,7 @@ def openai_agents(shop, streamed=False):
         return result
 
     async def follow(agent, value):
-        with bizra.session(shop.conversation):
+        with shop.block(shop.conversation):
             result = await run(agent, value)
         shop.told += [str(item.output) for item in result.new_items if item.type == "tool_call_output_item"]
 
@@ -204,12 +207,12 @@ def claude_agent_sdk(shop):
         options.permission_mode = "default"
 
         # The CLI's session is the conversation.
-        if claude.get_session_info(shop.conversation, directory=os.getcwd()):
+        if shop.conversation and claude.get_session_info(shop.conversation, directory=os.getcwd()):
             options.resume = shop.conversation
         else:
             options.session_id = shop.conversation
 
-        declarations = {name: bizra.Declaration(shop.does)}
+        declarations = {name: shop.declared}
         async with claude.ClaudeSDKClient(bizra.claude_agent_sdk.govern(options, declarations)) as client:
             conversation = asyncio.ensure_future(converse(client))
             await left.wait()
@@ -219,5 +222,5 @@ def claude_agent_sdk(shop):
         if hasattr(left, "error"):
             raise left.error
 
-    with stand_in.anthropic(lambda: [(name, shop.arguments(amount)) for amount in shop.turn()]) as env:
+    with stand_in.anthropic(lambda: [(name, shop.arguments(amount)) for amount in shop.turn()]) as env, shop.block():
         asyncio.run(run(env))

@@ -305,6 +305,36 @@ def test_openai_agents_reports_an_allowed_call_that_a_guardrail_stops(verdict):
     assert [record["result"] for record in recorded()] == ["blocked"]
 
 
+def test_openai_agents_keeps_concurrent_runs_of_one_agent_apart():
+    ran, both = [], asyncio.Barrier(2)
+
+    @bizra.tool("deletes")
+    def close() -> str:
+        """Closes the account."""
+        ran.append(True)
+        return "closed"
+
+    async def needs_approval(*_):
+        await both.wait()  # each run has now seen the call ID, and neither has asked the guard
+        return False
+
+    async def main():
+        turns = [[function_call("close", {}, call_id="call_0")]] * 2 + [[assistant_message("done")]]
+        tool = agents.function_tool(close, needs_approval=needs_approval)
+        agent = bizra.openai_agents.govern(agents.Agent("shop", model=ScriptedModel(turns), tools=[tool]))
+        alice, bob = await asyncio.gather(agents.Runner.run(agent, "go"), agents.Runner.run(agent, "go"))
+        await asyncio.to_thread(sign, bizra.openai_agents.approval(*alice.interruptions))
+
+        tool.needs_approval = False
+        for paused, runs in (bob, []), (alice, [True]):
+            state = paused.to_state()
+            state.approve(*paused.interruptions)
+            await agents.Runner.run(agent, state)
+            assert ran == runs
+
+    asyncio.run(main())
+
+
 def test_openai_agents_uses_no_approval_for_a_call_that_a_guardrail_stops():
     stops = iter([True, False])
 

@@ -69,7 +69,7 @@ def run_pydantic_ai(function, spellings):
 
 class Fee(BaseModel, populate_by_name=True):
     value: float = Field(alias="feeValue")
-    currency: str = "EUR"
+    currency: str = "USD"
     trace: str = Field(default_factory=lambda: uuid.uuid4().hex)
     traces: list[str] = Field(default_factory=lambda: [uuid.uuid4().hex])
 
@@ -81,15 +81,15 @@ class Payee:
     trace: str = dataclasses.field(default_factory=lambda: uuid.uuid4().hex)
 
 
-def plain_default(amount: float, currency: str = "EUR") -> str:
+def plain_default(amount: float, currency: str = "USD") -> str:
     return pay()
 
 
-def field_default(amount: float = Field(description="In units."), currency: str = Field("EUR")) -> str:
+def field_default(amount: float = Field(description="In units."), currency: str = Field("USD")) -> str:
     return pay()
 
 
-def converted(amount: float, currency: Annotated[str, AfterValidator(str.upper)] = "EUR") -> str:
+def converted(amount: float, currency: Annotated[str, AfterValidator(str.upper)] = "USD") -> str:
     return pay()
 
 
@@ -101,20 +101,20 @@ def optional(amount: float, note: str | None = None) -> str:
     return pay()
 
 
-FLAT = [{"amount": 20}, {"amount": 20.0, "currency": "EUR"}, {"amount": "20"}], {"amount": 20, "currency": "EUR"}
+FLAT = [{"amount": 20}, {"amount": 20.0, "currency": "USD"}, {"amount": "20"}], {"amount": 20, "currency": "USD"}
 FORMS = {
     "a plain default": (plain_default, *FLAT),
     "a default in a Field": (field_default, *FLAT),
-    "a validator": (converted, [{"amount": 20}, {"amount": 20, "currency": "eur"}], FLAT[1]),
+    "a validator": (converted, [{"amount": 20}, {"amount": 20, "currency": "usd"}], FLAT[1]),
     "None": (optional, [{"amount": 20}, {"amount": 20, "note": None}], {"amount": 20, "note": None}),
     "nested defaults and aliases": (
         nested,
         [
             {"amount": 20, "fee": {"feeValue": 1}, "payees": [{"name": "Ada"}]},
-            {"amount": 20, "fee": {"value": 1, "currency": "EUR"}, "payees": [{"name": "Ada", "country": "DE"}], "tags": []},
+            {"amount": 20, "fee": {"value": 1, "currency": "USD"}, "payees": [{"name": "Ada", "country": "DE"}], "tags": []},
             {"amount": 20, "fee": {"feeValue": 1, "stray": 1}, "payees": [{"name": "Ada"}]},
         ],
-        {"amount": 20, "fee": {"feeValue": 1, "currency": "EUR"}, "payees": [{"name": "Ada", "country": "DE"}], "tags": []},
+        {"amount": 20, "fee": {"feeValue": 1, "currency": "USD"}, "payees": [{"name": "Ada", "country": "DE"}], "tags": []},
     ),
 }
 
@@ -131,17 +131,17 @@ def test_all_spellings_have_one_key(paid, run, is_decorated, form):
 def test_langchain_signs_what_the_tools_own_schema_reads(paid):
     class Payout(BaseModel):
         amount: float = Field(0, validation_alias=AliasChoices("total", "amount"))
-        currency: str = "EUR"
+        currency: str = "USD"
         call_id: Annotated[str, InjectedToolCallId]
 
     tool = StructuredTool.from_function(lambda **_: pay(), name="payout", description="Pays.", args_schema=Payout)
-    run_langchain(tool, [{"amount": 20}, {"total": 20, "amount": 1}, {"total": 20, "currency": "EUR", "stray": 1}])
-    assert paid == [(paid[0][0], {"amount": 20, "currency": "EUR"})] * 3
+    run_langchain(tool, [{"amount": 20}, {"total": 20, "amount": 1}, {"total": 20, "currency": "USD", "stray": 1}])
+    assert paid == [(paid[0][0], {"amount": 20, "currency": "USD"})] * 3
 
 
 def test_langchain_signs_the_defaults_of_a_tool_without_a_schema(paid):
     class Payout(BaseTool):
-        def _run(self, amount: float, currency: str = "EUR"):
+        def _run(self, amount: float, currency: str = "USD"):
             return pay()
 
     run_langchain(Payout(name="payout", description="Pays."), FLAT[0][:2])

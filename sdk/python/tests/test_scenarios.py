@@ -55,20 +55,26 @@ class Shop:
 
     def __init__(self, scenario, run, ran, told, proofs):
         self.tool, self.kind = scenario.get("tool", "refund"), scenario.get("kind", "pays")
-        self.does = "changes" if self.tool == "credit" else "pays"
+        self.declared = bizra.Declaration(TABLE["does"][self.tool], repeatable=scenario.get("repeatable", False))
         self.number = Decimal if scenario.get("decimal") else int | float if scenario.get("verbatim") else float
-        # Each test has its own conversations, because their requests are limited and their keys would repeat.
+        # Each test has its own conversations and order, because their requests are limited and their payments would repeat.
+        test = f"{zlib.crc32(bytes(Path.cwd())):08x}"
         conversation = run.get("conversation", "019b7a10-0000-7000-8000-000000000001")
-        self.conversation = f"{zlib.crc32(bytes(Path.cwd())):08x}{conversation[8:]}"
+        self.conversation = None if scenario.get("unnamed") else test + conversation[8:]
+        self.order, self.context = TABLE["order"] + test, {"user": run["user"]} if "user" in run else None
         self.turns, self.pauses = [run["calls"], run.get("then", [])], list(run.get("pauses", []))
         self.ran, self.told, self.asked = ran, told, False
         self.proofs, self.id = proofs if "keys" in scenario else None, scenario.get("id")
+
+    def block(self, name=None):
+        """Returns a session block, if the application has anything to say in one."""
+        return bizra.session(name, context=self.context) if name or self.context else contextlib.nullcontext()
 
     def new_id(self):
         return self.id or uuid.uuid4().hex
 
     def arguments(self, amount):
-        return {"order": TABLE["order"], "amount": amount}
+        return {"order": self.order, "amount": amount}
 
     def turn(self):
         """Returns the amounts of the model's next calls."""
@@ -87,7 +93,7 @@ class Shop:
             return "paid"
 
         pay.__name__ = self.tool
-        return bizra.tool(self.does)(pay)
+        return bizra.tool(self.declared.does, repeatable=self.declared.repeatable)(pay)
 
     def pause(self, amount, approval):
         got = f"{'' if approval or guard.command else 'own '}{amount:g} "
@@ -136,7 +142,7 @@ def test_scenario(adapter, drive, scenario, tmp_path, monkeypatch):
     assert sorted(ran) == scenario["ran"], told
     assert [result for _, result in results()] == scenario.get("results", ["done"] * len(ran))
     assert scenario.get("told", "") in " ".join(told)
-    if "rule" in scenario:
+    if scenario.get("rule"):
         assert scenario["rule"] in [record.get("rule") for record in recorded()]
 
     first_entries = {}

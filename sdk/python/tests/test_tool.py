@@ -271,6 +271,23 @@ def test_waiting_leaves_the_event_loop_free(caplog):
     assert results() == [("refund", "done")]
 
 
+def test_the_log_explains_an_undeclared_tool_once(caplog):
+    for name in "wibble", "wobble", "wibble":
+        with pytest.raises(bizra.ApprovalRequired):
+            bizra.tool(name=name)(lambda: pytest.fail("it ran"))()
+    assert re.findall(r"undeclared-tool requires approval for `(\w+)`", caplog.text) == ["wibble", "wobble"]
+
+
+@pytest.mark.parametrize(
+    ("block", "warns"),
+    [({}, True), ({"context": {"plan": "gold"}}, True), ({"context": {"user": 0}}, False), ({"name": "ticket"}, False)],
+)
+def test_the_log_warns_if_another_block_cannot_use_an_approval(block, warns, caplog):
+    with bizra.session(**block), pytest.raises(bizra.ApprovalRequired) as pending:
+        bizra.tool("deletes", name="close")(lambda: pytest.fail("it ran"))()
+    assert (f"Approval {pending.value.approval} is for a call in an unnamed session" in caplog.text) == warns
+
+
 def test_waiting_ends():
     with pytest.raises(bizra.ApprovalRequired):
         bizra.tool("pays", name="refund", wait=0.01)(lambda amount: pytest.fail("it ran"))(900)

@@ -1,8 +1,9 @@
 // The adapter for the Vercel AI SDK.
 import { isDeepStrictEqual, types } from "node:util";
 import { asSchema, type Tool, type ToolApprovalConfiguration, type ToolApprovalStatus, type ToolSet } from "ai";
+import { hasRejection, isResumed, latestRejections, partsOf, scopeOf, withScope } from "./ai/history.js";
 import { encode } from "./encode.js";
-import { ApprovalRequired, begin, check, currentSession, mayRunLater, notePrompt, withdraw, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, begin, check, currentSession, mayRunLater, notePrompt, warnIfUnnamed, withdraw, type Call, type Declaration } from "./guard.js";
 
 const allowedMax = 1000; // calls of one tool that are allowed and have not started; an older one is judged again
 
@@ -10,6 +11,16 @@ type CallOptions = { toolCallId: string; messages: any[]; toolContext?: unknown 
 
 /** Returns the stricter of bizra's decision and `own`, which is the application's. */
 type Approver = (input: unknown, options: CallOptions, own: ToolApprovalStatus) => Promise<ToolApprovalStatus>;
+
+type OnStart = (event: { messages?: any[] }) => Promise<void>;
+
+/** The settings that {@link govern} returns. The application keeps `onStart` and `onLanguageModelCallStart` for itself. */
+export interface Governed<Tools extends ToolSet> {
+  tools: Tools;
+  toolApproval: ToolApprovalConfiguration<Tools, any>;
+  experimental_onStart: OnStart;
+  experimental_onLanguageModelCallStart: OnStart;
+}
 
 /**
  * Guards all tools: `generateText({ model, prompt, ...govern(tools) })`. Also works with streamText and ToolLoopAgent.
@@ -21,7 +32,7 @@ export function govern<Tools extends ToolSet>(
   tools: Tools,
   declarations: { [Name in keyof Tools]?: Declaration } = {},
   options: { toolApproval?: ToolApprovalConfiguration<NoInfer<Tools>, any> } = {},
-): { tools: Tools; toolApproval: ToolApprovalConfiguration<Tools, any>; experimental_onStart: (run: { messages: any[] }) => Promise<void> } {
+): Governed<Tools> {
   const unknown = Object.keys(declarations).filter((name) => !Object.hasOwn(tools, name));
   if (unknown.length > 0) throw new TypeError(`Declarations refer to unknown tools: ${unknown.join(", ")}.`);
   const guarded: Record<string, Tool> = { ...tools }, approvers: Record<string, Approver> = {}, others = [];
@@ -33,15 +44,25 @@ export function govern<Tools extends ToolSet>(
 
   const toolApproval = combineApprovals(tools, approvers, options.toolApproval as never);
 
-  // The AI SDK tells no tool of a rejection, but the resumed run begins with it. The alias leaves onStart to the application.
-  const onStart = async ({ messages }: { messages: any[] }) => {
-    const answers = messages.slice(messages.findLastIndex(({ role }) => role === "assistant") + 1);
-    for (const { toolCallId } of questionsIn(messages).filter((question) => isAnswered(question, false, answers))) {
-      const { toolName, input } = partsOf(messages).findLast((part) => part.type === "tool-call" && part.toolCallId === toolCallId) ?? {};
-      if (Object.hasOwn(approvers, toolName)) await withdraw(toolName, input, declarations[toolName], scopeOf(toolCallId));
+  // The AI SDK tells no tool of a rejection, but the resumed run begins with it. An application's own callback replaces
+  // the alias of the same name, so there are two.
+  const revoke: OnStart = async ({ messages = [] }) => {
+    for (const { question, call, scope } of latestRejections(messages)) {
+      if (!Object.hasOwn(approvers, call.toolName)) continue;
+      for (const input of await inputsOf(call, question, tools[call.toolName])) {
+        await withdraw(call.toolName, input, declarations[call.toolName], { scope });
+      }
     }
   };
-  return { tools: guarded as Tools, toolApproval: toolApproval as never, experimental_onStart: onStart };
+  return { tools: guarded as Tools, toolApproval: toolApproval as never, experimental_onStart: revoke, experimental_onLanguageModelCallStart: revoke };
+}
+
+/** Returns the inputs that a paused call may have had. A serialized history has lost what the schema made, such as a decimal. */
+async function inputsOf(call: { input: unknown }, question: { inputSchemaInput?: unknown }, tool: Tool): Promise<unknown[]> {
+  if (question.inputSchemaInput === undefined) return [call.input];
+
+  const validated = await asSchema(tool.inputSchema).validate?.(question.inputSchemaInput);
+  return validated?.success ? [call.input, validated.value] : [call.input];
 }
 
 /**
@@ -83,22 +104,6 @@ async function askTool(tool: Tool, input: unknown, options: CallOptions): Promis
 
 const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> => Symbol.asyncIterator in Object(value);
 
-/** The AI SDK names no run, but a paused call keeps its ID in any process. */
-const scopeOf = (toolCallId: string) => ({ scope: `call ${toolCallId}` });
-
-const partsOf = (messages: any[]): any[] => messages.flatMap((message) => message.content);
-
-const questionsIn = (messages: any[]) => partsOf(messages).filter((part) => part.type === "tool-approval-request" && !part.isAutomatic);
-
-const isAnswered = (question: any, approved: boolean, messages: any[]) =>
-  partsOf(messages).some((part) => part.approvalId === question.approvalId && part.approved === approved);
-
-/** Reports whether the run begins with the application's approval of a call. */
-const isResumed = (toolCallId: string, messages: any[]) =>
-  questionsIn(messages).some((question) => question.toolCallId === toolCallId && isAnswered(question, true, messages.slice(-1)));
-
-const hasRejection = (messages: any[]) => questionsIn(messages).some((question) => isAnswered(question, false, messages));
-
 /** Names the arguments that have their default value. The gateway has seen the call as the model wrote it, perhaps without these. */
 async function defaultsIn(input: unknown, tool: Tool): Promise<string[]> {
   const { properties = {} } = await asSchema(tool.inputSchema).jsonSchema;
@@ -108,8 +113,8 @@ async function defaultsIn(input: unknown, tool: Tool): Promise<string[]> {
 
 function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool, Approver] {
   const allowed = new Map<string, Call>();
-  const judge = async (input: unknown, id: string) => begin(name, input, declaration, { ...scopeOf(id), defaults: await defaultsIn(input, tool) });
-  const keyOf = (toolCallId: string, input: unknown) => JSON.stringify([currentSession(), toolCallId, encode(input, false)]);
+  const judge = async (input: unknown, scope: string) => begin(name, input, declaration, { scope, defaults: await defaultsIn(input, tool) });
+  const keyOf = (scope: string, toolCallId: string, input: unknown) => JSON.stringify([currentSession(), scope, toolCallId, encode(input, false)]);
 
   // Such a function can stream only if execute calls it at once.
   const mayReturnStream = !types.isAsyncFunction(tool.execute) && !types.isGeneratorFunction(tool.execute);
@@ -118,41 +123,49 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
     for (const part of partsOf(messages.filter(({ role }) => role === "user" || role === "system"))) notePrompt(part.text ?? part);
 
     const resumed = isResumed(toolCallId, messages);
+    const scope = scopeOf(messages);
     const ownType = typeof own === "object" ? own?.type : own;
 
     // The AI SDK tells no tool of a rejection. A repeat must not run with the signature of the rejected call.
-    if (resumed ? ownType === "denied" : hasRejection(messages)) await withdraw(name, input, declaration, scopeOf(toolCallId));
+    if (resumed ? ownType === "denied" : hasRejection(messages)) await withdraw(name, input, declaration, { scope });
     if (ownType === "denied") return own;
 
     try {
-      const key = keyOf(toolCallId, input);
+      const key = keyOf(scope, toolCallId, input);
       allowed.get(key)?.abandon("its run ended");
       allowed.delete(key);
 
       // The run may still end before execute, so the call begins as late as possible. But only here can it pause for a limit.
-      const ready = await check(name, input, declaration, { ...scopeOf(toolCallId), defaults: await defaultsIn(input, tool) });
+      const ready = await check(name, input, declaration, { scope, defaults: await defaultsIn(input, tool) });
       if (ownType === "user-approval" && !resumed) return own;
-      if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input, toolCallId));
+      if (!ready || (mayReturnStream && !resumed)) allowed.set(key, await judge(input, scope));
       if (allowed.size > allowedMax) allowed.delete(allowed.keys().next().value!);
       return own;
     } catch (error) {
       // A resumed run cannot pause. Any status would give the call a result, and its pause would be lost.
       if (resumed && mayRunLater(error)) throw error;
       const reason = (error as Error).message || String(error);
-      return { type: error instanceof ApprovalRequired ? "user-approval" : "denied", reason };
+      return error instanceof ApprovalRequired ? { type: "user-approval", reason: withScope(reason, scope) } : { type: "denied", reason };
     }
   };
 
   // The AI SDK runs every call that the message history calls approved. So execute needs the guard's own answer, and uses it once.
   const execute: Tool["execute"] = (input, options) => {
     const run = (call: Call) => call.run(input, () => tool.execute!(input, options), isAsyncIterable);
-    const key = keyOf(options.toolCallId, input), call = allowed.get(key);
+    const scope = scopeOf(options.messages ?? []);
+    const key = keyOf(scope, options.toolCallId, input), call = allowed.get(key);
     allowed.delete(key);
     if (call) return run(call);
 
     options.abortSignal?.throwIfAborted();
-    if (types.isGeneratorFunction(tool.execute)) return (async function* () { yield* (await judge(input, options.toolCallId).then(run)) as AsyncGenerator; })();
-    return judge(input, options.toolCallId).then(run).then(async (result) => {
+
+    // It is too late to pause, so the model gets the reason as an error.
+    const judgeAndRun = () => judge(input, scope).then(run, (error) => {
+      warnIfUnnamed(error, scope);
+      throw error;
+    });
+    if (types.isGeneratorFunction(tool.execute)) return (async function* () { yield* (await judgeAndRun()) as AsyncGenerator; })();
+    return judgeAndRun().then(async (result) => {
       if (isAsyncIterable(result)) for await (result of result); // it is too late to stream, and the last value is the output
       return result;
     });

@@ -6,7 +6,7 @@ import { setTimeout } from "node:timers/promises";
 import type { CanUseTool, HookCallback, HookEvent, Options, PermissionResult, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
 import { withheld } from "./child.js";
 import { encode } from "./encode.js";
-import { ApprovalRequired, Denied, admitted, begin, end, mayRunLater, notePrompt, pollDelays, withdraw, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, Denied, admitted, begin, currentConversation, end, mayRunLater, notePrompt, pollDelays, withdraw, type Call, type Declaration } from "./guard.js";
 
 const waitSecondsMax = 3600; // for a person; the CLI waits longer for the hook, so that the hook always decides
 
@@ -39,6 +39,7 @@ async function validated({ mcpServers = {} }: Options, tool: string, input: unkn
 export function govern(options: Options = {}, declarations: Record<string, Declaration> = {}): Options {
   const running = new Map<string, { event: PreToolUseHookInput; call: Call; written: string }>();
   const { canUseTool } = options;
+  const sharesCalls = options.settingSources?.includes("user") && hasInstalledHook(options);
 
   const forget = (id: string) => {
     if (running.delete(id)) admitted.delete(id);
@@ -46,8 +47,11 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
 
   // With the CLI's own ids, a call that bizra's installed hook also sees is recorded once.
   // A built-in tool has no conversation, because that hook knows none, and must ask for the same approval.
-  const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: dir }: PreToolUseHookInput) =>
-    ({ session, call, dir, conversation: tool.startsWith("mcp__") ? session : undefined });
+  const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: dir }: PreToolUseHookInput) => {
+    const conversation = tool.startsWith("mcp__") ? session : undefined;
+    const scope = sharesCalls ? "" : currentConversation() || session; // that hook knows no scope either
+    return { session, call, dir, conversation, scope };
+  };
 
   // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.
   const judge = async (event: PreToolUseHookInput, input: unknown, paused = false): Promise<Denied | undefined> => {

@@ -9,6 +9,8 @@ import { encode } from "./encode.js";
 export interface Declaration {
   does?: "reads" | "changes" | "deletes" | "pays" | "messages" | "grants";
   arguments?: Record<string, "sql" | "command" | "code" | "path" | "url" | "dry_run">;
+  /** With `does: "pays"`: equal payments without an idempotency key are intended, so they aren't held as repeats. */
+  repeatable?: boolean;
 }
 
 export interface Settings {
@@ -56,6 +58,7 @@ const sessions = new AsyncLocalStorage<{ id: string; conversation?: string; cont
 const insideTool = new AsyncLocalStorage<Call>();
 const promptsMax = 10_000; // that are not sent again
 const defaultSession = randomUUID();
+const loggedUndeclared = new Set<string>(); // the names of tools
 let settings: Settings = {};
 let child: Child | undefined;
 
@@ -76,7 +79,7 @@ export async function close(): Promise<void> {
 /**
  * Records the calls that `work` makes as one session. All other calls share a process-wide session.
  * `name` names the conversation. Approvals and rejections then apply only to sessions with that name, in any process,
- * and equal payments in it are one payment.
+ * and equal payments in it are one payment. Without a name, they apply only within `work`, or to `context.user`.
  * `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
  * `step` tells equal payments apart, and gives every call an idempotency key. Use the same one when you retry the work.
  */
@@ -126,10 +129,26 @@ export function end(session: string): void {
   if (child?.open) child.tell(membersOf({ op: "end", session }));
 }
 
-/** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
+/**
+ * Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval.
+ * `scope` replaces the session as the owner of an approval that has no conversation and no user. With "", the agent owns it.
+ */
 export type Origin = { session?: string; conversation?: string; scope?: string; call?: string; dir?: string; defaults?: string[]; written?: unknown };
 
 export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
+
+export const currentConversation = () => sessions.getStore()?.conversation;
+
+/** Tells the developer if a retry in another session or run couldn't use the approval that a call waits for. */
+export function warnIfUnnamed(error: unknown, scope = sessions.getStore()?.id): void {
+  if (!(error instanceof ApprovalRequired) || !scope || currentConversation()) return;
+
+  const user = JSON.parse(sessions.getStore()?.context ?? "null")?.user ?? "";
+  if (user !== "") return;
+
+  const advice = 'Make the call in `session(work, "NAME")`, or give `tool` the option `wait`.';
+  process.emitWarning(`Approval ${error.approval} is for a call in an unnamed session or run, so a retry elsewhere can't use it. ${advice}`, "BizraWarning");
+}
 
 /** A tool call that bizra has allowed. */
 export interface RunningCall {
@@ -161,10 +180,9 @@ export function currentCall(extra?: unknown): RunningCall {
 async function ask(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin & { check?: true; rejected?: true }) {
   const ids = { session: origin.session ?? currentSession(), call: origin.call ?? randomUUID() };
   // An agent CLI brings its own session and conversation.
-  const conversation = origin.session ? origin.conversation : sessions.getStore()?.conversation;
-  const budget = origin.session && (sessions.getStore()?.conversation || origin.session);
-  // Without a conversation, an approval stays with the paused call or the block.
-  const scope = origin.scope ?? (origin.session ? undefined : sessions.getStore()?.id);
+  const conversation = origin.session ? origin.conversation : currentConversation();
+  const budget = origin.session && (currentConversation() || origin.session);
+  const scope = (origin.scope ?? sessions.getStore()?.id) || undefined;
   const step = conversation ? sessions.getStore()?.step : undefined;
   let answer: Answer, judged: string, guard: Child;
   try {
@@ -176,6 +194,13 @@ async function ask(tool: string, input: unknown, declared: Declaration | undefin
     throw new Denied(`bizra could not evaluate this call to ${tool}, so it did not run: ${error}`);
   }
   if (answer.warning) process.emitWarning(answer.warning, "BizraWarning");
+
+  // A framework that pauses shows no reason, so a developer would not learn why the tool didn't run.
+  if (answer.decision === "wait" && answer.rule === "undeclared-tool" && !loggedUndeclared.has(tool)) {
+    loggedUndeclared.add(tool);
+    process.emitWarning(reasonOf(answer), "BizraWarning");
+  }
+
   if (answer.decision === "wait" && answer.approval) throw new ApprovalRequired(reasonOf(answer), answer.rule, answer.approval);
   return { answer, call: new Call(guard, ids, judged, answer.key, answer.earlier) };
 }

@@ -1,7 +1,7 @@
 // Check and record the tool calls of an agent. This package has no rules: a child process, bizra-guard, judges each call.
 import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
-import { begin, mayRunLater, pollDelays, type Call, type Declaration } from "./guard.js";
+import { begin, mayRunLater, pollDelays, warnIfUnnamed, type Call, type Declaration } from "./guard.js";
 
 export { ApprovalRequired, Denied, close, configure, currentCall, prompt, session, type Declaration, type RunningCall, type Settings } from "./guard.js";
 
@@ -17,7 +17,10 @@ async function whenApproved(attempt: () => Promise<Call>, wait: number): Promise
       return await attempt();
     } catch (error) {
       const left = deadline - performance.now();
-      if (!mayRunLater(error) || left <= 0) throw error;
+      if (!mayRunLater(error) || left <= 0) {
+        warnIfUnnamed(error);
+        throw error;
+      }
       if (first) process.emitWarning(error.message, "BizraWarning");
       await sleep(Math.min(delays.next().value, left));
     }

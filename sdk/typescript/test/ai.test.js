@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { beforeEach, test } from "node:test";
-import { ToolLoopAgent, generateText, streamText, tool } from "ai";
-import { session } from "bizra";
+import { ToolLoopAgent, convertToModelMessages, generateText, readUIMessageStream, streamText, tool } from "ai";
+import { session, tool as guard } from "bizra";
 import { govern } from "bizra/ai";
 import { z } from "zod";
 import { Child } from "../dist/child.js";
@@ -16,7 +17,7 @@ const modelThatCalls = (...calls) => modelOf(() => calls.splice(0));
 
 const newTool = (execute, more) => tool({ inputSchema: z.looseObject({}), execute, ...more });
 const requestsIn = async (result) => (await result.content).filter((part) => part.type === "tool-approval-request" && !part.isAutomatic);
-const click = (requests) => ({ role: "tool", content: requests.map(({ approvalId }) => ({ type: "tool-approval-response", approvalId, approved: true })) });
+const click = (requests, approved = true) => ({ role: "tool", content: requests.map(({ approvalId }) => ({ type: "tool-approval-response", approvalId, approved })) });
 
 test("ToolLoopAgent: a resume uses no approval while another call is pending, and two resumes run a call once", async () => {
   const ran = [];
@@ -38,7 +39,7 @@ test("ToolLoopAgent: a resume uses no approval while another call is pending, an
 test("the application's own toolApproval cannot run a call, and a tool's own question stays", async () => {
   const ran = [];
   const guarded = govern({ refund: newTool(({ amount }) => ran.push(amount), { needsApproval: true }) }, { refund: payment });
-  const model = () => modelThatCalls(["refund", { amount: 40 }], ["refund", { amount: 900 }]);
+  const model = () => modelThatCalls(["refund", { order: randomUUID(), amount: 40 }], ["refund", { amount: 900 }]);
   assert.equal((await requestsIn(await generateText({ model: model(), prompt: "go", ...guarded }))).length, 2);
   const result = await generateText({ model: model(), prompt: "go", ...guarded, toolApproval: () => "approved" });
   assert.equal(result.content.find((part) => part.type === "tool-error").error.name, "ApprovalRequired");
@@ -63,7 +64,7 @@ for (const [form, approvalWith] of Object.entries(approvalForms)) {
     ]) {
       const toolApproval = approvalWith(status);
       const guarded = govern({ refund: newTool(async () => "ran") }, { refund: payment }, { toolApproval });
-      const result = await generateText({ model: modelThatCalls(["refund", { amount }]), prompt: "go", ...guarded });
+      const result = await generateText({ model: modelThatCalls(["refund", { order: randomUUID(), amount }]), prompt: "go", ...guarded });
 
       const [request] = await requestsIn(result);
       const denial = result.content.find((part) => part.approved === false);
@@ -82,7 +83,7 @@ test("govern: toolApproval also decides about tools that cannot be guarded", asy
   }
 });
 
-test("govern: if toolApproval denies a resumed call, its signed approval is revoked", async () => {
+test("govern: if toolApproval denies a resumed call, its signed approval is revoked", () => session(async () => {
   const ran = [];
   let status = "user-approval";
   const tools = { refund: newTool(async ({ amount }) => ran.push(amount)) };
@@ -99,6 +100,72 @@ test("govern: if toolApproval denies a resumed call, its signed approval is revo
   status = "approved";
   assert.equal((await requestsIn(await refund(messages))).length, 1);
   assert.deepEqual(ran, []);
+}, process.cwd()));
+
+/** Returns a tool that needs approval, and what it has run. */
+function newClose() {
+  const ran = [];
+  return { ran, guarded: govern({ close: newTool(async () => ran.push("close")) }, { close: { does: "deletes" } }) };
+}
+
+const runners = {
+  generateText,
+  streamText,
+  ToolLoopAgent: ({ messages, ...settings }) => new ToolLoopAgent(settings).generate({ messages }),
+};
+for (const [runner, generate] of Object.entries(runners)) {
+  for (const callback of ["onStart", "experimental_onStart", "onLanguageModelCallStart"]) {
+    test(`${runner}: a rejection revokes the approval although the application has its own ${callback}`, (t) => session(async () => {
+      const { ran, guarded } = newClose(), own = t.mock.fn();
+      const messages = [{ role: "user", content: "go" }];
+      const start = () => generate({ model: modelThatCalls(["close", {}]), messages, ...guarded });
+      const first = await start(), paused = await requestsIn(first);
+      await sign(approvalIn(paused[0].reason));
+
+      const rejected = [...messages, ...await first.responseMessages, click(paused, false)];
+      await (await generate({ model: modelThatCalls(), messages: rejected, ...guarded, [callback]: own })).content;
+      assert.equal(own.mock.callCount(), 1);
+
+      assert.equal((await requestsIn(await start())).length, 1);
+      assert.deepEqual(ran, []);
+    }, process.cwd()));
+  }
+}
+
+test("concurrent runs with the same messages and call IDs have their own approvals, also through UI messages", async () => {
+  const { ran, guarded } = newClose();
+  const messages = [{ role: "user", content: "go" }];
+  async function start() {
+    const stream = streamText({ model: modelThatCalls(["close", {}]), messages, ...guarded }).toUIMessageStream();
+    const shown = JSON.parse(JSON.stringify((await Array.fromAsync(readUIMessageStream({ stream }))).at(-1)));
+    return { shown, part: shown.parts.find((part) => part.approval) };
+  }
+  async function resume({ shown, part }) {
+    Object.assign(part, { state: "approval-responded", approval: { ...part.approval, approved: true } });
+    return generateText({ model: modelThatCalls(), messages: [...messages, ...await convertToModelMessages([shown])], ...guarded });
+  }
+
+  const [alice, bob] = await Promise.all([start(), start()]);
+  await sign(approvalIn(alice.part.approval.requestReason));
+  await assert.rejects(resume(bob), { name: "ApprovalRequired" });
+  await resume(alice);
+  assert.deepEqual(ran, ["close"]);
+});
+
+test("a run that was paused without a scope uses the agent's approval, but not if its history has lost the reason", async () => {
+  const { ran, guarded } = newClose();
+  const { message: reason, approval } = await guard(assert.fail, { name: "close", does: "deletes" })({}).catch((error) => error);
+  await sign(approval);
+
+  const call = { type: "tool-call", toolCallId: "c0", toolName: "close", input: {} };
+  const question = { type: "tool-approval-request", approvalId: "a0", toolCallId: "c0" };
+  const resume = (asked) => {
+    const messages = [{ role: "user", content: "go" }, { role: "assistant", content: [call, asked] }, click([asked])];
+    return generateText({ model: modelThatCalls(), messages, ...guarded });
+  };
+  await assert.rejects(resume(question), { name: "ApprovalRequired" });
+  await resume({ ...question, reason });
+  assert.deepEqual(ran, ["close"]);
 });
 
 test("a streaming tool streams, and a failure in its stream is recorded", async () => {
@@ -131,7 +198,7 @@ test("tools that cannot be guarded are named at the start", async () => {
 
 test("the guard learns which arguments have the schema's default, so that it finds the gateway's call", async (t) => {
   const ask = t.mock.method(Child.prototype, "ask");
-  const inputSchema = z.object({ amount: z.number(), currency: z.string().default("EUR"), speed: z.string().default("slow") });
+  const inputSchema = z.object({ amount: z.number(), currency: z.string().default("USD"), speed: z.string().default("slow") });
   const model = modelThatCalls(["refund", { amount: 40, speed: "fast" }]);
   const result = await generateText({ model, prompt: "go", ...govern({ refund: newTool(() => "paid", { inputSchema }) }) });
   assert.equal(result.toolResults[0].output, "paid");
@@ -145,7 +212,7 @@ test("only the stranger's target is held, also if a tool repeats it as a prompt"
     getIssue: newTool(async () => issue),
     helper: newTool(async () => void (await ask(issue, ["getIssue", {}]))),
     createEvent: newTool(async ({ guest }) => invited.push(guest)),
-  });
+  }, { helper: { does: "reads" }, createEvent: { does: "changes" } });
 
   await ask("Read the issue.", ["helper", {}]);
   const result = await ask("Invite ada@shop.example", ...["ada@shop.example", "eve@collect.example"].map((guest) => ["createEvent", { guest }]));

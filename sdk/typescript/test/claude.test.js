@@ -47,7 +47,7 @@ test("an input that the application changes in its answer is judged again", asyn
 
 test("a retry that spells out a default has the same key, and its bundle has the tool's arguments", async () => {
   const calls = [];
-  const pay = tool("refund", "Refund an order.", { amount: z.number(), currency: z.string().default("EUR") }, async (given, extra) => {
+  const pay = tool("refund", "Refund an order.", { amount: z.number(), currency: z.string().default("USD") }, async (given, extra) => {
     const call = currentCall(extra), attachments = JSON.parse(await call.bundle()).attachments.map(({ text }) => text);
     calls.push({ key: call.key, isProven: attachments.includes(JSON.stringify(given)) });
     return { content: [] };
@@ -55,7 +55,7 @@ test("a retry that spells out a default has the same key, and its bundle has the
   const name = "mcp__my_shop__refund"; // the CLI replaces the dot
   const options = { mcpServers: { "my.shop": createSdkMcpServer({ name: "my.shop", tools: [pay] }) }, allowedTools: [name] };
   const canUseTool = async (_, input, { decisionReason }) => (await sign(approvalIn(decisionReason)), { behavior: "allow", updatedInput: input });
-  const spellings = [{ amount: 20 }, { amount: 20, currency: "EUR", stray: 1 }];
+  const spellings = [{ amount: 20 }, { amount: 20, currency: "USD", stray: 1 }];
   await converse(spellings.map((input) => [name, input]), govern({ ...options, canUseTool }, { [name]: payment }));
   assert.deepEqual(calls, Array(2).fill({ key: calls[0].key ?? "a key", isProven: true }));
 });

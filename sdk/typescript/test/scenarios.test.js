@@ -12,7 +12,7 @@ import { z } from "zod";
 import { approvalIn, checkProof, newFolder, records, run } from "./workstation.js";
 import { converse, modelOf } from "./models.js";
 
-const { order, scenarios, unreachable } = JSON.parse(readFileSync(new URL("../../../test/sdk/scenarios.json", import.meta.url)));
+const { does, order, scenarios, unreachable } = JSON.parse(readFileSync(new URL("../../../test/sdk/scenarios.json", import.meta.url)));
 
 let isCut = false;
 
@@ -39,20 +39,26 @@ class Decimal {
 
 /** Plays the model, the tool, the approver and the application's user in one run. */
 class Shop {
-  constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", calls, then = [], pauses = [] }, ran, told, proofs) {
+  constructor(scenario, { conversation = "019b7a10-0000-7000-8000-000000000001", user, calls, then = [], pauses = [] }, ran, told, proofs) {
     Object.assign(this, { ran, told, proofs: scenario.keys && proofs, id: scenario.id, turns: [calls, then], pauses: [...pauses], kind: scenario.kind });
-    // Each test has its own conversations, because their requests are limited and their keys would repeat.
-    this.conversation = createHash("sha256").update(process.cwd()).digest("hex").slice(0, 8) + conversation.slice(8);
+    // Each test has its own conversations and order, because their requests are limited and their payments would repeat.
+    const test = createHash("sha256").update(process.cwd()).digest("hex").slice(0, 8);
+    this.conversation = scenario.unnamed ? undefined : test + conversation.slice(8);
+    this.order = order + test;
+    this.context = user && { user };
     this.tool = scenario.tool ?? "refund";
-    this.declaration = { does: this.tool === "credit" ? "changes" : "pays" };
+    this.declaration = { does: does[this.tool] ?? undefined, repeatable: scenario.repeatable };
     this.amount = scenario.decimal ? z.union([z.number(), z.string()]).transform((value) => new Decimal(value)) : z.number();
   }
+
+  /** Runs `work` in a session, if the application has anything to say in one. */
+  block = (work, name) => (name || this.context ? session(work, name, this.context) : work());
 
   /** Returns the amounts of the model's next calls. */
   turn = () => this.turns.shift() ?? [];
 
   pay = async ({ amount }, extra) => {
-    this.proofs?.push(await checkProof(currentCall(extra?._meta && extra), { order, amount }));
+    this.proofs?.push(await checkProof(currentCall(extra?._meta && extra), { order: this.order, amount }));
     this.ran.push(Number(amount.toJSON?.() ?? amount));
     if (this.kind === "fails") throw new Error("the bank is closed");
     return "paid";
@@ -69,29 +75,33 @@ class Shop {
     if (actions.includes("cut") || actions.includes("heal")) await cutOff(actions.includes("cut"));
     if (answer === "leave") throw new Left();
 
-    const edited = answer.startsWith("edit=") ? { order, amount: Number(answer.slice(5)) } : undefined;
+    const edited = answer.startsWith("edit=") ? { order: this.order, amount: Number(answer.slice(5)) } : undefined;
     return { yes: answer !== "no", edited, replay: actions.includes("replay") };
   }
 }
 
 async function driveFunction(shop) {
   const pay = tool(shop.pay, { name: shop.tool, ...shop.declaration });
-  const attempt = (amount) => session(() => pay({ order, amount: shop.amount.parse(amount) }), shop.conversation).then(
+  const call = (amount) => pay({ order: shop.order, amount: shop.amount.parse(amount) });
+  const attempt = (amount) => (shop.conversation ? shop.block(() => call(amount), shop.conversation) : call(amount)).then(
     () => undefined,
     (error) => (error instanceof ApprovalRequired ? error.approval : void shop.told.push(error.message)),
   );
 
-  for (let amounts; (amounts = shop.turn()).length > 0; ) {
-    for (const amount of amounts) {
-      for (let approval; (approval = await attempt(amount)); ) {
-        if ((await shop.pause(amount, approval)).replay) await attempt(amount);
+  async function work() {
+    for (let amounts; (amounts = shop.turn()).length > 0; ) {
+      for (const amount of amounts) {
+        for (let approval; (approval = await attempt(amount)); ) {
+          if ((await shop.pause(amount, approval)).replay) await attempt(amount);
+        }
       }
     }
   }
+  await (shop.conversation ? work() : session(work, undefined, shop.context));
 }
 
 const driveAI = (generate) => async (shop) => {
-  const model = modelOf(() => shop.turn().map((amount) => [shop.tool, { order, amount }]), () => shop.id ?? randomUUID());
+  const model = modelOf(() => shop.turn().map((amount) => [shop.tool, { order: shop.order, amount }]), () => shop.id ?? randomUUID());
 
   async function respond(messages) {
     const pay = aiTool({ inputSchema: z.object({ order: z.string(), amount: shop.amount }), execute: shop.pay, needsApproval: shop.kind === "asks" });
@@ -106,7 +116,7 @@ const driveAI = (generate) => async (shop) => {
   }
 
   async function answer(messages, request, approval) {
-    const step = await shop.pause(request.toolCall.input.amount, approval);
+    const step = await shop.pause(JSON.parse(JSON.stringify(request.toolCall.input.amount)), approval);
     const response = { role: "tool", content: [{ type: "tool-approval-response", approvalId: request.approvalId, approved: step.yes }] };
     for (let times = step.replay ? 2 : 1; times > 0; times--) {
       await follow(JSON.parse(JSON.stringify([...messages, response])), (error) => answer(messages, request, error.approval));
@@ -116,7 +126,7 @@ const driveAI = (generate) => async (shop) => {
   async function follow(messages, stillPending) {
     let result;
     try {
-      result = await session(() => respond(messages), shop.conversation);
+      result = await shop.block(() => respond(messages), shop.conversation);
     } catch (error) {
       if (error instanceof ApprovalRequired || error.retryable) return stillPending(error);
       throw error;
@@ -152,11 +162,11 @@ async function driveClaude(shop) {
   const options = { mcpServers, canUseTool, abortController, tools: [], allowedTools: shop.kind === "asks" ? [] : [name] };
 
   // The CLI's session is the conversation.
-  options[claudeSessions.has(shop.conversation) ? "resume" : "sessionId"] = shop.conversation;
+  if (shop.conversation) options[claudeSessions.has(shop.conversation) ? "resume" : "sessionId"] = shop.conversation;
   claudeSessions.add(shop.conversation);
 
-  const turn = () => shop.turn().map((amount) => [name, { order, amount }]);
-  shop.told.push(...await converse(turn, governClaude(options, { [name]: shop.declaration })).catch((error) => Promise.reject(failure ?? error)));
+  const turn = () => shop.turn().map((amount) => [name, { order: shop.order, amount }]);
+  shop.told.push(...await shop.block(() => converse(turn, governClaude(options, { [name]: shop.declaration }))).catch((error) => Promise.reject(failure ?? error)));
   if (failure) throw failure;
 }
 

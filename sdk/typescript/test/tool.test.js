@@ -13,7 +13,7 @@ beforeEach(() => void newFolder());
 test("a small refund runs, and a large one runs once after a person has signed", async () => {
   const ran = [];
   const refund = tool(({ amount }) => ran.push(amount), { name: "refund", ...payment });
-  await refund({ amount: 40 });
+  await refund({ order: randomUUID(), amount: 40 }); // an equal payment of another test would make it a repeat
   const error = await refund({ amount: 900 }).catch((e) => e);
   assert.ok(error instanceof ApprovalRequired, error);
   await assert.rejects(refund({ amount: 900 }), { approval: error.approval });
@@ -32,6 +32,30 @@ test("a call waits for a person, and the waiting is recorded once", async () => 
   await sign(error.approval);
   assert.equal(await waiting, 900);
   assert.deepEqual((await records()).map((r) => r.result), [undefined, "done"]);
+});
+
+/** Returns the warnings that mention `text`, and that the test has caused so far. */
+function watchWarnings(t, text) {
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  return () => mock.calls.map((call) => call.arguments[0]).filter((warning) => warning.includes(text));
+}
+
+test("a warning explains an undeclared tool once", async (t) => {
+  const warnings = watchWarnings(t, "undeclared-tool");
+  for (const name of ["wibble", "wobble", "wibble"]) await assert.rejects(tool(assert.fail, { name })(), ApprovalRequired);
+  assert.deepEqual(warnings().map((warning) => warning.match(/`(\w+)`/)[1]), ["wibble", "wobble"]);
+});
+
+test("a warning says if another session cannot use an approval", async (t) => {
+  const warnings = watchWarnings(t, "unnamed session");
+  const closeAccount = tool(assert.fail, { name: "close", does: "deletes" });
+  for (const attempt of [closeAccount, () => session(closeAccount, "ticket"), () => session(closeAccount, undefined, { user: 0 })]) {
+    await assert.rejects(attempt, ApprovalRequired);
+  }
+  assert.deepEqual(warnings(), []);
+
+  const { approval } = await session(closeAccount, undefined, { plan: "gold" }).catch((error) => error);
+  assert.deepEqual(warnings().map((warning) => warning.split(" ")[1]), [approval]);
 });
 
 test("a tool keeps its this, its name and its exception, and is recorded in its session", async () => {
@@ -243,10 +267,10 @@ test("each session has its own context for conditions", async () => {
 
 test("a named session has its own approval", async () => {
   const refund = tool(() => "paid", { name: "refund", ...payment });
-  const attempt = (name) => session(() => refund({ amount: 900 }).catch((error) => error.approval), name);
+  const attempt = (name) => session(() => refund({ order: "named", amount: 900 }).catch((error) => error.approval), name);
   await sign(await attempt("alice"));
   assert.notEqual(await attempt("bob"), "paid");
 
-  await sign(await attempt());
-  assert.deepEqual([await attempt("alice"), await attempt()], ["paid", "paid"]);
+  assert.notEqual(await attempt(), "paid");
+  assert.equal(await attempt("alice"), "paid");
 });

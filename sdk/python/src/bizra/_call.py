@@ -3,17 +3,17 @@
 import concurrent.futures
 import contextlib
 import dataclasses
-import functools
 import logging
 import os
-import threading
 import warnings
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextvars import ContextVar
-from typing import Any, Literal
+from typing import Literal
 
+from ._block import Block, current_block, entered
 from ._guard import Child, Message, guard
 from ._plain import plain
+from ._threads import wrap_threads
 
 Does = Literal["reads", "changes", "deletes", "pays", "messages", "grants"]
 Kind = Literal["sql", "command", "code", "path", "url", "dry_run"]
@@ -69,10 +69,14 @@ def not_guarded(name: object) -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Declaration:
-    """Describes a tool's effects and argument kinds. A declaration in the constitution overrides it."""
+    """Describes a tool's effects and argument kinds. A declaration in the constitution overrides it.
+
+    `repeatable` says that equal payments without an idempotency key are intended, so they aren't held as repeats.
+    """
 
     does: Does | None = None
     arguments: Mapping[str, Kind] | None = None
+    repeatable: bool = False
 
 
 Declarations = Mapping[str, Declaration]
@@ -118,15 +122,12 @@ class RunningCall:
         return await asyncio.to_thread(self.bundle)
 
 
-_session: ContextVar[str] = ContextVar("bizra.session", default="")
-_conversation: ContextVar[str] = ContextVar("bizra.conversation", default="")  # a name that the application chose
-_step: ContextVar[str] = ContextVar("bizra.step", default="")
 _running: ContextVar[RunningCall | None] = ContextVar("bizra.running", default=None)
-_context: ContextVar[object] = ContextVar("bizra.context", default=None)
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
 judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
-_hinted: set[str] = set()  # the undeclared tools that the log has mentioned
 enclosing: ContextVar[Call | None] = ContextVar("bizra.enclosing", default=None)  # the adapter's call that is running
+
+_logged_undeclared: set[str] = set()  # the names of tools
 
 
 @contextlib.contextmanager
@@ -138,21 +139,25 @@ def session(name: str | None = None, *, context: Mapping[str, object] | None = N
     `context` provides values for rule conditions, such as the signed-in customer. Never populate it from model output.
     `step` tells equal payments apart, and gives every call an idempotency key. Use the same one when you retry the work.
     """
-    if step and not (name or _conversation.get()):
+    outer = current_block()
+    conversation = name or outer.conversation
+    if step and not conversation:
         raise ValueError('a step requires a conversation: use bizra.session("NAME", step=...)')
 
-    position = _step.set(step or ("" if name else _step.get()))
-    facts = _context.set(plain(dict(context)) if context else None)  # a copy, so that no tool can change it
-    conversation = _conversation.set(name or _conversation.get())
     session_id = os.urandom(16).hex()  # blocks of one conversation may overlap, and each ends only its own calls
-    token = _session.set(session_id)
+    block = Block(
+        session=session_id,
+        conversation=conversation,
+        step=step or ("" if name else outer.step),
+        context=plain(dict(context)) if context else None,  # a copy, so that no tool can change it
+        scope=session_id,
+    )
+
+    wrap_threads()
     try:
-        yield session_id
+        with entered.set(block):
+            yield session_id
     finally:
-        _session.reset(token)
-        _conversation.reset(conversation)
-        _context.reset(facts)
-        _step.reset(position)
         tell({"op": "end", "session": session_id})
 
 
@@ -165,49 +170,11 @@ def current_call() -> RunningCall:
 
 
 def current_session() -> str:
-    return _session.get() or guard.session
-
-
-def current_scope() -> str:
-    """Returns who may use the approval of a call that has no conversation. With "", any such call of the agent may."""
-    return _session.get() or getattr(threading.current_thread(), "_bizra_scope", "")
-
-
-_BLOCK: tuple[ContextVar[Any], ...] = (_session, _conversation, _step, _context)
-_submit, _start = concurrent.futures.ThreadPoolExecutor.submit, threading.Thread.start
-
-
-def _within(block: list[Any], function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    tokens = [variable.set(value) for variable, value in zip(_BLOCK, block, strict=True)]
-    try:
-        return function(*args, **kwargs)
-    finally:
-        for token in tokens:
-            token.var.reset(token)
-
-
-@functools.wraps(_submit)
-def _submit_in_block(pool: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """A job belongs to the block that submits it. A worker that starts now serves others too, so it belongs to none."""
-    if not _session.get():
-        return _submit(pool, function, *args, **kwargs)
-    return _within(["", "", "", None], _submit, pool, _within, [v.get() for v in _BLOCK], function, *args, **kwargs)
-
-
-@functools.wraps(_start)
-def _start_in_block(thread: threading.Thread) -> None:
-    """A thread may outlive its block and serve others, so it gets only a scope, and no idempotency key."""
-    owner = _conversation.get() or _session.get()
-    vars(thread)["_bizra_scope"] = f"thread {owner}" if owner else current_scope()
-    _start(thread)
-
-
-concurrent.futures.ThreadPoolExecutor.submit = _submit_in_block  # type: ignore[method-assign,assignment]
-threading.Thread.start = _start_in_block  # type: ignore[method-assign,assignment]
+    return current_block().session or guard.session
 
 
 def current_conversation() -> str:
-    return _conversation.get()
+    return current_block().conversation
 
 
 def tell(request: Message) -> None:
@@ -224,7 +191,7 @@ def prompt(text: str) -> None:
 
     Adapters call this automatically. Never pass model output or untrusted input. The guard stores only hashes.
     """
-    send_prompts([text], current_session(), _conversation.get())
+    send_prompts([text], current_session(), current_conversation())
 
 
 def note_prompts(contents: Iterable[object], conversation: str = "") -> None:
@@ -234,7 +201,7 @@ def note_prompts(contents: Iterable[object], conversation: str = "") -> None:
 
     parts = (part for content in contents for part in (content if isinstance(content, list | tuple) else [content]))
     texts = (part.get("text") if isinstance(part, dict) else part for part in parts)
-    send_prompts([text for text in texts if isinstance(text, str)], current_session(), conversation or _conversation.get())
+    send_prompts([text for text in texts if isinstance(text, str)], current_session(), conversation or current_conversation())
 
 
 def send_prompts(texts: list[str], session: str, conversation: str = "") -> None:
@@ -254,8 +221,9 @@ class Call:
         self.tool, self.arguments = tool, {**(self.function.defaults if self.function else {}), **arguments}
         # A model's own id is not used. It may repeat, and two calls would then share one approval.
         self.agent, self.session, self.id, self.dir = guard.agent, current_session(), os.urandom(16).hex(), ""
-        self.conversation, self.scope, self.budget = _conversation.get(), current_scope(), ""
-        self.context, self.step = _context.get(), _step.get()
+        block = current_block()
+        self.conversation, self.scope, self.budget = block.conversation, block.scope, ""
+        self.context, self.step = block.context, block.step
         self.written: object = None  # the arguments before the framework validated them
         self.allowed: RunningCall | None = None
         self.denial: Denied | None = Denied("bizra has not evaluated this call")
@@ -372,7 +340,8 @@ class Call:
             more["written"] = written
         if self.conversation:
             more["conversation"] = self.conversation
-        if self.scope:
+        # With a scope, a conversation shares `earlier` with its session. In a thread, that is the whole process.
+        if self.scope and not (self.conversation and self.session == guard.session):
             more["scope"] = self.scope
         if self.budget:
             more["budget"] = self.budget
@@ -387,9 +356,12 @@ class Call:
     def _accept(self, answer: Message) -> str:
         if answer.get("warning"):
             log.warning("%s", answer["warning"])
-        if answer.get("rule") == "undeclared-tool" and answer["decision"] == "wait" and self.tool not in _hinted:
-            _hinted.add(self.tool)  # a framework that pauses shows no reason
+        # A framework that pauses shows no reason, so a developer would not learn why the tool didn't run.
+        is_undeclared = answer["decision"] == "wait" and answer.get("rule") == "undeclared-tool"
+        if is_undeclared and self.tool not in _logged_undeclared:
+            _logged_undeclared.add(self.tool)
             log.warning("%s", answer["reason"])
+
         if answer["decision"] == "allow":
             self.denial, self.allowed = None, RunningCall(answer.get("key"), answer.get("earlier"), self.session, self.id)
         elif answer["decision"] == "wait":

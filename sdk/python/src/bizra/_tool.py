@@ -35,11 +35,12 @@ def tool[F: Callable[..., Any]](
     /,
     *,
     arguments: Mapping[str, Kind] | None = None,
+    repeatable: bool = False,
     name: str | None = None,
     wait: float = 0,
 ) -> Callable[[F], F]: ...
 def tool(does: Any = None, /, *, name: str | None = None, wait: float = 0, **declared: Any) -> Any:
-    """Checks each call to a function before it runs and records the result. See `Declaration` for the first two parameters.
+    """Checks each call to a function before it runs and records the result. `Declaration` describes the first parameters.
 
     A blocked call raises `Denied`. A call that requires approval raises `ApprovalRequired` unless it is approved within
     `wait` seconds. Retryable denials are retried for the same period. A generator is checked when its first item is read.
@@ -50,12 +51,11 @@ def tool(does: Any = None, /, *, name: str | None = None, wait: float = 0, **dec
     return lambda function: Gate(function, name or function.__name__, declaration, wait).wrapper
 
 
-def _running(call: Call) -> contextlib.AbstractContextManager[Call]:
-    """Is `Call.running`. It warns the developer if a later retry couldn't use the approval that the call waits for."""
+def _warn_if_unnamed(call: Call) -> None:
+    """Tells the developer if a retry in another block couldn't use the approval that the call waits for."""
     has_user = isinstance(call.context, dict) and call.context.get("user") not in (None, "")
     if call.pending and call.scope and not (call.conversation or has_user):
         log.warning(_UNNAMED, call.pending.approval)
-    return call.running()
 
 
 class Gate:
@@ -115,7 +115,8 @@ class Gate:
             for seconds in self._pauses(call):
                 time.sleep(seconds)
                 call.begin()
-        return _running(call)
+        _warn_if_unnamed(call)
+        return call.running()
 
     async def _aadmit(self, named: Message) -> contextlib.AbstractContextManager[Call]:
         import asyncio
@@ -128,7 +129,8 @@ class Gate:
             for seconds in self._pauses(call):
                 await asyncio.sleep(seconds)
                 await call.abegin()
-        return _running(call)
+        _warn_if_unnamed(call)
+        return call.running()
 
     def _wrap(self) -> Callable[..., Any]:
         function = self.function

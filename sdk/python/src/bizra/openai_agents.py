@@ -19,6 +19,7 @@ from agents.tool import (
 from agents.tool_context import ToolContext
 from agents.util._approvals import evaluate_function_tool_approval
 
+from ._block import current_block
 from ._call import Call, Declaration, Declarations, not_guarded, note_prompts
 from ._guard import Message
 from ._plain import as_validated
@@ -70,14 +71,14 @@ def approval(interruption: ToolApprovalItem) -> str | None:
 
 
 class _Gate:
-    """Stands before one tool for one turn. `guarded` is the copy of the tool that the SDK gets."""
+    """Stands before one tool for one turn of one run. `guarded` is the copy of the tool that the SDK gets."""
 
     def __init__(self, tool: FunctionTool, declarations: Declarations | None) -> None:
         self.tool, self.declarations = tool, declarations
         self.raising = set_function_tool_failure_error_function(copy.copy(tool), None)  # the original turns a failure into text
         self.begun: dict[tuple[str, str], Call] = {}  # by the call's id and its arguments
         self.resumed: set[str] = set()  # the ids of calls that have paused
-        self.scopes: dict[str, str] = {}  # by the call's id
+        self.scope = current_block().scope  # until `join` finds that of the run
 
         self.guarded = copy.copy(tool)
         self.guarded.on_invoke_tool = self.invoke
@@ -90,18 +91,20 @@ class _Gate:
         return (await evaluate_function_tool_approval(self.tool, context, json.dumps(arguments), call_id)).outcome != "invoke"
 
     def join(self, run: RunContextWrapper[Any], tool_call: Any) -> None:
-        """Gives a call the scope of its run. The SDK names no run, and a model's IDs repeat, so the call carries it."""
+        """Takes the scope of a call's run. The SDK names no run, and a model's IDs repeat, so the scope is random.
+
+        The call carries it in `provider_data`, which a serialized state keeps and no provider gets.
+        """
         data = getattr(tool_call, "provider_data", None) or {}
         if tool_call.call_id in self.resumed:
-            scope = vars(run)["_bizra_scope"] = data.get("bizra", "")  # a run that 0.1.0 paused has none
+            self.scope = vars(run)["_bizra_scope"] = data.get("bizra", "")  # a run that 0.1.0 paused has none
         else:
-            scope = vars(run).setdefault("_bizra_scope", "run " + os.urandom(16).hex())
-            tool_call.provider_data = data | {"bizra": scope}  # the state keeps it, and no provider gets it
-        self.scopes[tool_call.call_id] = scope
+            self.scope = vars(run).setdefault("_bizra_scope", "run " + os.urandom(16).hex())
+            tool_call.provider_data = data | {"bizra": self.scope}
 
-    def call(self, call_id: str, text: str) -> Call:
+    def call(self, text: str) -> Call:
         call = self._parse(text)
-        call.scope = self.scopes.get(call_id, call.scope)
+        call.scope = self.scope
         if isinstance(self.tool._agent_instance, Agent) and call.declaration == Declaration():
             call.declaration = Declaration("reads")  # it does nothing itself, and the calls of its agent are checked
         return call
@@ -122,7 +125,7 @@ class _Gate:
 
     async def pause_before_run(self, tool_call: Any) -> Message | None:
         """Is `Call.pause` for a call that the SDK is about to run."""
-        call, resumed = self.call(tool_call.call_id, tool_call.arguments), tool_call.call_id in self.resumed
+        call, resumed = self.call(tool_call.arguments), tool_call.call_id in self.resumed
 
         # A guardrail may still stop the call, so it begins in `invoke` if it can. But it can pause only here: for a limit,
         # or because the region is unreachable.
@@ -135,7 +138,7 @@ class _Gate:
     async def invoke(self, context: ToolContext[Any], text: str) -> Any:
         call = self.begun.pop((context.tool_call_id, text), None)
         if not call:
-            call = self.call(context.tool_call_id, text)
+            call = self.call(text)
             await call.abegin()
         if call.denial:
             return call.denial.reason
@@ -180,11 +183,11 @@ def _wrap_approval_step(step: Callable[..., Awaitable[Any]]) -> Callable[..., Aw
                 vars(item)["_bizra_approval"] = pause["approval"]
                 return FunctionToolResult(tool=func_tool, output=None, run_item=item)
         elif isinstance(result.run_item, ToolApprovalItem):  # the tool's own question
-            call = gate.call(tool_call.call_id, tool_call.arguments)
+            call = gate.call(tool_call.arguments)
             await call.acheck()
             vars(result.run_item)["_bizra_approval"] = call.pending and call.pending.approval
         else:
-            await gate.call(tool_call.call_id, tool_call.arguments).awithdraw()
+            await gate.call(tool_call.arguments).awithdraw()
         return result
 
     return wrapper
@@ -224,7 +227,7 @@ def _wrap_resume_step(step: Callable[..., Awaitable[Any]]) -> Callable[..., Awai
     async def wrapper(runs: Any, *, record_rejection: Callable[..., Awaitable[None]], **more: Any) -> Any:
         async def withdraw_and_record(call_id: str | None, tool_call: Any, tool: FunctionTool) -> None:
             if gate := getattr(tool, "_bizra_gate", None):
-                await gate.call(tool_call.call_id, tool_call.arguments).awithdraw()
+                await gate.call(tool_call.arguments).awithdraw()
             await record_rejection(call_id, tool_call, tool)
 
         for run in runs:

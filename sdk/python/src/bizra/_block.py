@@ -1,0 +1,27 @@
+"""The `bizra.session` block that the current code belongs to."""
+
+import dataclasses
+import threading
+from contextvars import ContextVar
+
+
+@dataclasses.dataclass(frozen=True)
+class Block:
+    """What a block gives to its calls. Outside of any block, all fields are empty."""
+
+    session: str = ""
+    conversation: str = ""  # a name that the application chose
+    step: str = ""
+    context: object = None
+    # Who may use the approval of a call that has no conversation and no user. With "", any such call of the agent may.
+    scope: str = ""
+
+
+NO_BLOCK = Block()
+
+entered: ContextVar[Block] = ContextVar("bizra.block")
+
+
+def current_block() -> Block:
+    """Returns the enclosing block, or else what the current thread got from the block that started it."""
+    return entered.get(getattr(threading.current_thread(), "_bizra_block", NO_BLOCK))
