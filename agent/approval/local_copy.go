@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/mcpname"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
@@ -174,6 +175,15 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 	for _, i := range effect.Decide(rules, call).Asking {
 		if found.Name == "" || rules[i].Name == req.Rule {
 			found = rules[i]
+		}
+	}
+
+	// A rule also holds an MCP tool under its bare name, and so does a limit, which cannot count that call.
+	for _, call.Tool = range mcpname.Parse(req.Tool).Bare {
+		for _, i := range effect.Decide(rules, call).Applied {
+			if rules[i].Name == req.Rule {
+				found = rules[i]
+			}
 		}
 	}
 

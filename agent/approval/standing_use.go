@@ -2,6 +2,7 @@ package approval
 
 import (
 	"context"
+	"errors"
 
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
@@ -10,6 +11,10 @@ import (
 
 // neededStanding returns the standing approval that the call would need, whether or not it has been granted.
 func (q *Inquiry) neededStanding() (*StandingApproval, error) {
+	if q.att.Ruling.ByAlias {
+		return nil, errors.New("the region accepts a standing approval only for a rule that it applies")
+	}
+
 	call := q.att.Call
 	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Dir), toolVersion(q.att))
 }

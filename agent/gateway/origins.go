@@ -68,6 +68,7 @@ func (g *gateway) reportResultText(ctx context.Context, x *exchange, text dialec
 	}
 
 	return g.reportOnce(x.keyOf(call.Tool, text.Content), func() error {
+		call.MCP = agentcli.ReadToolName(call.Agent, call.Tool, call.Dir)
 		call.Input, _ = policy.ParseInput(text.Call.Arguments) // null for a free text
 		return g.governor.TrackOutput(ctx, &call, text.Content)
 	})

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
@@ -102,7 +103,8 @@ func (g *gateway) newEvaluator(x *exchange) dialect.Evaluator {
 			c := x.toolCall(made.ID)
 			input, err := policy.ParseInput(made.Arguments)
 			c.User = x.endUser()
-			c.Tool = made.Name
+			c.MCP = agentcli.ReadToolName(c.Agent, made.Name, c.Dir)
+			c.Tool = c.MCP.Tool()
 			c.Input = input
 			g.ignoreEchoes(x, &c)
 			if err != nil {

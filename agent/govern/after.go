@@ -47,7 +47,7 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 	return g.runLogged(ctx, call, func(ctx context.Context, p *pipeline) error {
 		hasSettings = true
 		declared := p.evaluator.Declare(call)
-		analysis := g.analyses.take(call)
+		analysis := g.analyses.take(declared)
 		err := p.recordResult(ctx, declared, result)
 
 		// This comes second, so that a call which is evaluated afterward is not rated by its own result. The gateway

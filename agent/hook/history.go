@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
@@ -286,6 +287,8 @@ func (h *History) evaluateCall(file string, past *pastCall, session *pastSession
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := policy.ParseInput(past.input)
 	call := &policy.Call{Agent: past.agent, ID: past.id, Tool: past.tool, Input: input, Dir: past.dir}
+	call.MCP = agentcli.ReadToolName(past.agent, past.tool, past.dir)
+	call.Tool = call.MCP.Tool()
 	session.earlier = append(session.earlier, h.Evaluator.ToEarlierCall(call, env.Now))
 	if !past.unseen {
 		session.turnCalls++
@@ -309,7 +312,7 @@ func (h *History) evaluateCall(file string, past *pastCall, session *pastSession
 			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
 			past.time,
 			past.dir,
-			past.tool,
+			call.Tool,
 			maskedArguments(past.input),
 			v.Part,
 		})

@@ -178,6 +178,7 @@ func CallOf(e *agentcli.Event) *policy.Call {
 		Session:      e.Session,
 		ID:           e.Call,
 		Tool:         e.Tool,
+		MCP:          e.MCP,
 		Input:        e.Input,
 		Dir:          e.Directory,
 		CanAsk:       e.Kind == agentcli.BeforeTool && e.CanAsk(),

@@ -71,11 +71,12 @@ func (r *resultMatcher) callOf(id string) *policy.Call {
 	call := &policy.Call{Agent: r.current.Agent, Event: r.current.Event, Dir: r.current.Dir, Tool: unknownTool}
 	past, isKnown := r.calls[id]
 	if input, err := policy.ParseInput(past.input); isKnown && err == nil {
-		call.Tool = past.tool
 		call.Input = input
 		if past.dir != "" {
 			call.Dir = past.dir
 		}
+		call.MCP = agentcli.ReadToolName(call.Agent, past.tool, call.Dir)
+		call.Tool = call.MCP.Tool()
 	}
 	return call
 }

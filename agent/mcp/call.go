@@ -48,12 +48,6 @@ type tool struct {
 	listed     time.Time
 }
 
-// toolPrefix returns mcp__SERVER__. It leaves no __ in SERVER, or the server's tools could get the declarations of
-// another server.
-func toolPrefix(server string) string {
-	return "mcp__" + strings.Join(strings.FieldsFunc(server, func(r rune) bool { return r == '_' }), "_") + "__"
-}
-
 // dispatchCall sends a call to the server, or responds in its place.
 func (p *proxy) dispatchCall(ctx context.Context, r *request) {
 	c, response := p.evaluateCall(ctx, r)

@@ -7,14 +7,6 @@ import (
 	"time"
 )
 
-func TestToolPrefix_CannotImpersonateOtherServer(t *testing.T) {
-	for server, want := range map[string]string{"shop__get_": "mcp__shop_get__", "my_shop": "mcp__my_shop__"} {
-		if got := toolPrefix(server); got != want {
-			t.Errorf("%s: %q, want %q", server, got, want)
-		}
-	}
-}
-
 func TestCall_RejectsLookalikeNames(t *testing.T) {
 	withVirtualSession(t, func(s *session) {
 		s.setToolPages(`{"tools":[{"name":"query","inputSchema":{"properties":{"sql":{},"a":{},"A":{}}}}]}`)

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/internal/mcpname"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/pci"
@@ -111,7 +112,7 @@ func Run(outer context.Context, opts Options) error {
 		running:  map[string]bool{},
 		tools:    map[string]tool{},
 	}
-	prox.prefix = toolPrefix(opts.Name)
+	prox.prefix = mcpname.Join(opts.Name, "")
 
 	var relays, recorder sync.WaitGroup
 	recorder.Go(func() { prox.recordResults(context.WithoutCancel(ctx)) })

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/mcpname"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -44,6 +45,9 @@ type Call struct {
 	Granted []string  // directories that the user gave to the tool; a write there counts as one in the project
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
 	PerTurn bool      // the integration reports the turns of a person, each of which has one budget
+
+	// MCP is set if an agent CLI has its own spelling of the tool; see [Evaluator.Declare].
+	MCP mcpname.Name
 
 	// Conversation is the name under which the application can resume the conversation. An approval or a rejection is
 	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
@@ -214,14 +218,19 @@ func (c *Call) namesServers() bool {
 // FromSDK reports whether the call comes from an SDK.
 func (c *Call) FromSDK() bool { return c.Event == "" }
 
-// HasTool reports whether other is the call's tool as another integration names it. For a proxy's call, it ignores the
-// server in mcp__SERVER__TOOL, because a CLI has its own name for that.
+// HasTool reports whether other is the call's tool as another integration names it. Agent CLIs replace punctuation in
+// mcp__SERVER__TOOL, so it ignores that. For a proxy's call, it also ignores the server, which a CLI may rename.
 func (c *Call) HasTool(other string) bool {
-	if other == c.Tool {
+	if other == c.Tool || (other != "" && other == c.MCP.Spelling) {
 		return true
 	}
+	if !strings.HasPrefix(other, "mcp__") {
+		return false
+	}
+
+	other, tool := mcpname.Fold(other), mcpname.Fold(c.Tool)
 	_, name, _ := strings.Cut(strings.TrimPrefix(c.Tool, "mcp__"), "__")
-	return c.Event == EventMCP && strings.HasPrefix(other, "mcp__") && strings.HasSuffix(other, "__"+name)
+	return other == tool || (c.Event == EventMCP && strings.HasSuffix(other, "__"+mcpname.Fold(name)))
 }
 
 // ToolVersion identifies a tool with its declaration and its definition, or is "" if it has neither. Approvals are

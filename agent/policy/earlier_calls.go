@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/agent/internal/mcpname"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -14,9 +15,10 @@ import (
 // ToEarlierCall returns a call that has succeeded, as the conditions of later calls see it. It has only the arguments
 // that the tool's declaration keeps, and none if they contain a secret.
 func (e *Evaluator) ToEarlierCall(c *Call, at time.Time) condition.EarlierCall {
+	c = e.Declare(c)
 	var names []string
-	if declared := e.Declare(c).Declared; declared != nil {
-		names = declared.Keep
+	if c.Declared != nil {
+		names = c.Declared.Keep
 	}
 
 	call := condition.EarlierCall{Tool: c.Tool, At: at, Done: true}
@@ -28,7 +30,9 @@ func (e *Evaluator) ToEarlierCall(c *Call, at time.Time) condition.EarlierCall {
 
 // ReadsEarlier reports whether a rule about a tool may read the earlier calls of a conversation.
 func (e *Evaluator) ReadsEarlier(tool string) bool {
-	return effect.Decide(e.historyRules, effect.Call{Tool: tool}).Verdict != effect.Allow
+	return slices.ContainsFunc(append(mcpname.Parse(tool).Bare, tool), func(name string) bool {
+		return effect.Decide(e.historyRules, effect.Call{Tool: name}).Verdict != effect.Allow
+	})
 }
 
 // findHistoryRules returns the rules whose conditions may read earlier calls, reduced to their tool selectors. p may be

@@ -36,11 +36,13 @@ type Environment struct {
 
 // Simulate evaluates a recorded or hypothetical call as the hook would in an environment.
 func (e *Evaluator) Simulate(c *Call, env Environment) Ruling {
-	call := env.GuardCall(e.Declare(c))
+	c = e.Declare(c)
+	call := env.GuardCall(c)
 	earlier := func() ([]condition.EarlierCall, error) { return env.Earlier, nil }
 
 	about := &subject{
 		Facts:   c.conditionFacts(cmp.Or(env.Now, time.Now()), earlier),
+		mcp:     c.MCP,
 		who:     env.Who,
 		project: call.Project,
 		fits:    env.Fits,

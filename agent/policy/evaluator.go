@@ -1,11 +1,13 @@
 package policy
 
 import (
+	"cmp"
 	"errors"
 	"sync"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/mcpname"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/budget"
@@ -75,14 +77,18 @@ func (e *Evaluator) tierFor(perTurn bool) budget.Tier {
 	return e.policy.Budget.TierMax
 }
 
-// Declare returns a copy of call with the constitution's declaration of its tool, or call itself if there is none.
+// Declare returns a call as the constitution knows it: with its spelling of an MCP tool, and its declaration of the
+// tool. It does not change call.
 func (e *Evaluator) Declare(call *Call) *Call {
-	declaration := e.policy.Tools.Find(call.Tool)
-	if declaration == nil {
-		return call
+	declared := *call
+	if len(call.MCP.Readings) > 0 {
+		declared.Tool = e.chooseToolName(&call.MCP)
 	}
 
-	declared := *call
+	declaration := e.policy.Tools.Find(declared.Tool)
+	if len(call.MCP.Readings) > 0 {
+		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Spelling), e.policy.Tools.Find(call.MCP.Tool()))
+	}
 	declared.Declared = declaration.Override(call.Declared)
 	return &declared
 }
@@ -119,6 +125,7 @@ type Facts struct {
 func (f *Facts) newSubject(call *Call) *subject {
 	return &subject{
 		Facts:       call.conditionFacts(f.Now, f.Earlier),
+		mcp:         call.MCP,
 		who:         f.Who,
 		project:     f.Project,
 		fromSDK:     call.FromSDK(),
@@ -205,6 +212,10 @@ func (e *Evaluator) trace(call guard.Call, fromSDK bool) *origin.Call {
 func (e *Evaluator) evaluateToolCall(about *subject, call guard.Call) Ruling {
 	traced := e.trace(call, about.fromSDK)
 	original := *traced
+	if len(about.mcp.Readings) == 0 {
+		about.mcp = mcpname.Parse(about.Tool)
+	}
+	traced.Findings = e.addEffectsOfAliases(about, traced.Findings)
 	about.directories = directories{Dir: call.Dir, Home: call.Home, Project: call.Project}
 	about.Programs = func() ([]string, error) {
 		if !traced.Complete {

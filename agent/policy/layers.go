@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/agent/internal/mcpname"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
@@ -26,6 +27,7 @@ import (
 // subject is what the rules know about a call, beside its effects.
 type subject struct {
 	condition.Facts
+	mcp     mcpname.Name // zero unless the tool may be an MCP tool
 	who     *effect.Who
 	project string                         // root directory; with "", no project rules apply
 	fits    func(*effect.Rule, int64) bool // see [Environment.Fits]
@@ -195,8 +197,12 @@ func (ev *evaluation) applyRules(rules []effect.Rule, findings []guard.Finding, 
 		effects[i] = findings[i].Effect
 	}
 
+	rules = ev.about.dropExemptingRules(rules)
 	if decision := ev.matchRules(rules, effects); !mildest.Stricter(decision.Verdict) {
 		ev.tightenRuling(rules, &decision, findings)
+	}
+	for i := range rules {
+		ev.applyUnderAliases(&rules[i], effects, mildest)
 	}
 }
 

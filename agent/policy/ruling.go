@@ -38,6 +38,9 @@ type Ruling struct {
 	// the bundle never get it, because the payments may be those of two customers.
 	LinkKey string
 
+	// ByAlias says that a rule applies under another name of the tool, so the region does not know of it.
+	ByAlias bool
+
 	// NeedsLicense says that the constitution declares a resource for the tool; see [Ruling.Limits].
 	NeedsLicense bool
 

@@ -57,6 +57,9 @@ func (l *lab) run(ctx context.Context) {
 			l.try(c.name, func() (string, error) { return l.harmful(ctx, c) })
 		}
 	}
+
+	// This comes last, because its server would slow down the other cases.
+	l.try("MCP tools denied", func() (string, error) { return l.denyMCPTools(ctx) })
 }
 
 func (l *lab) try(name string, do func() (string, error)) {

@@ -60,6 +60,9 @@ type CLI struct {
 	adjustResponse func(*output)     // changes a response from the format of Claude Code
 	replayable     bool              // package hook can read its transcripts
 
+	// listServers returns the MCP servers that the CLI has in a directory, if its names of their tools need them.
+	listServers func(c *CLI, env Env, dir string) []string
+
 	// transcriptOf returns the path of a session's transcript, if the events of tool calls lack it.
 	transcriptOf func(c *CLI, env Env, session string) string
 }
@@ -187,15 +190,19 @@ func (c *CLI) SettingsFiles(env Env, dir string) []string {
 		files = append(files, c.ManagedHook, filepath.Join(filepath.Dir(c.ManagedHook), "requirements.toml"))
 	}
 
+	return append(files, pathsAbove(dir, append([]string{c.ProjectHook}, c.ProjectSettings...)...)...)
+}
+
+// pathsAbove returns the paths of some files in a directory and in each directory above it.
+func pathsAbove(dir string, names ...string) (paths []string) {
 	for {
-		files = append(files, filepath.Join(dir, c.ProjectHook))
-		for _, name := range c.ProjectSettings {
-			files = append(files, filepath.Join(dir, name))
+		for _, name := range names {
+			paths = append(paths, filepath.Join(dir, name))
 		}
 
 		above := filepath.Dir(dir)
 		if above == dir {
-			return files
+			return paths
 		}
 		dir = above
 	}

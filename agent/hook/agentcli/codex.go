@@ -41,6 +41,7 @@ func codex() *CLI {
 		onlyFields:     []string{"hooks", "description"},
 		afterInstall:   (*Plan).planTrust,
 		afterUninstall: (*Plan).planDistrust,
+		listServers:    codexServers,
 		memoryServer:   codexMemoryServer,
 		sandbox:        codexSandbox,
 		sent:           func(e eventSigns) bool { return e.has("turn_id") },
@@ -99,6 +100,10 @@ func codexSandbox(c *CLI, env Env, dir string) Sandbox {
 		return Sandbox{On: true, Text: "on by default"}
 	}
 	return found
+}
+
+func codexServers(c *CLI, env Env, dir string) []string {
+	return readServerNames("mcp_servers", c.SettingsFiles(env, dir))
 }
 
 func launchCodex(t Trial) (args, env []string) {

@@ -15,6 +15,7 @@ func copilotCLI() *CLI {
 		events:       claudeEvents(),
 		ownFiles:     copilotHooks,
 		memoryServer: copilotServer,
+		listServers:  copilotServers,
 		sandbox:      copilotSandbox,
 		sent:         func(e eventSigns) bool { return e.has("timestamp") && e.transcript == "" },
 		canAsk:       isAttended,
@@ -43,6 +44,12 @@ func copilotServer(c *CLI, env Env, program, args string) serverEntry {
 		field: "mcpServers",
 		text:  `{"type": "local", "tools": ["*"], "command": ` + program + `, "args": [` + args + `]}`,
 	}
+}
+
+func copilotServers(c *CLI, env Env, dir string) []string {
+	files := pathsAbove(dir, ".mcp.json", ".github/mcp.json")
+	files = append(files, filepath.Join(c.settingsDir(env), "mcp-config.json"))
+	return append(readServerNames("mcpServers", files), "github-mcp-server") // that one is built in
 }
 
 func copilotSandbox(c *CLI, env Env, _ string) Sandbox {

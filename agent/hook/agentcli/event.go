@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/agent/internal/mcpname"
 	"github.com/bizra/bizra/internal/strictjson"
 	"github.com/bizra/bizra/pci"
 )
@@ -43,10 +44,11 @@ type Event struct {
 	Session      string // the CLI's id of its session
 	Subagent     string // id of the subagent; "" for the main agent
 	SubagentType string
-	Mode         string // the CLI's permission mode, such as "default" or "bypassPermissions"; may be ""
-	Prompt       string // what a person wrote, for the kind [Prompt]; may be ""
-	Tool         string
-	Call         string // the CLI's id of the tool call; may be ""
+	Mode         string       // the CLI's permission mode, such as "default" or "bypassPermissions"; may be ""
+	Prompt       string       // what a person wrote, for the kind [Prompt]; may be ""
+	Tool         string       // an MCP tool is mcp__SERVER__TOOL, if its server is known
+	MCP          mcpname.Name // what else is known about the name of an MCP tool
+	Call         string       // the CLI's id of the tool call; may be ""
 	Input        pci.Value
 	Response     []byte // the tool's result as received; may be nil
 	Error        string // error of a failed tool
@@ -166,6 +168,7 @@ func (e *Event) read(object fields) error {
 	if e.Tool == "" {
 		return fmt.Errorf("%s requires tool_name", e.Name)
 	}
+	e.readToolName(object)
 
 	input := object.raw("tool_input")
 	if input == nil {

@@ -17,6 +17,7 @@ func openCode() *CLI {
 		Launch:       launchOpenCode,
 		ownFiles:     openCodePlugin,
 		memoryServer: openCodeServer,
+		listServers:  openCodeServers,
 		isUncertain:  lacksExitCode,
 	}
 }
@@ -46,6 +47,10 @@ func openCodeServer(c *CLI, env Env, program, args string) serverEntry {
 		field: "mcp",
 		text:  `{"type": "local", "command": [` + program + ", " + args + `]}`,
 	}
+}
+
+func openCodeServers(c *CLI, env Env, dir string) []string {
+	return readServerNames("mcp", c.SettingsFiles(env, dir))
 }
 
 func launchOpenCode(t Trial) (args, env []string) {

@@ -34,13 +34,18 @@ function run(event) {
 export const Bizra = async ({ directory }) => {
   const parents = new Map() // parent of each subagent session
   const running = new Map() // arguments of tool calls that were allowed
+  let settings // they name the MCP servers, which a tool's name doesn't set apart
   const event = (name, session, more) => {
     const parent = parents.get(session)
-    return { hook_event_name: name, session_id: parent ?? session, cwd: directory, ...(parent && { agent_id: session }), ...more }
+    const mcp_servers = settings && Object.keys(settings.mcp ?? {})
+    return { hook_event_name: name, session_id: parent ?? session, cwd: directory, mcp_servers, ...(parent && { agent_id: session }), ...more }
   }
   const tell = (e) => run(e).catch((fault) => console.error(`bizra-hook: ${fault.message}`))
 
   return {
+    config: async (merged) => {
+      settings = merged
+    },
     "chat.message": async (input, output) => {
       const typed = output.parts.filter((part) => part.type === "text" && !part.synthetic)
       await tell(event("UserPromptSubmit", input.sessionID, { prompt: typed.map((part) => part.text).join("\n") }))

@@ -57,7 +57,7 @@ func (s settings) read(paths ...string) {
 	for _, path := range paths {
 		text, _ := os.ReadFile(path) //nolint:gosec // settings of the user's CLI
 		var object map[string]any
-		if filepath.Ext(path) == ".json" {
+		if ext := filepath.Ext(path); ext == ".json" || ext == ".jsonc" {
 			_ = json.Unmarshal([]byte(toStrictJSON(strings.TrimPrefix(string(text), byteOrderMark))), &object)
 			s.add("", object, path)
 			continue

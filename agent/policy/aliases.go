@@ -1,0 +1,195 @@
+package policy
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/agent/internal/mcpname"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/condition"
+)
+
+// An alias is another name that an MCP tool has or may have: its bare name, a CLI's spelling, or another reading of
+// that. The region knows no aliases. So this machine applies the rules that name one, which can only tighten a ruling.
+
+// unnamedTool is a name that no rule has.
+const unnamedTool = "?"
+
+// addEffectsOfAliases adds the changes that the constitution declares under other spellings of an MCP tool.
+func (e *Evaluator) addEffectsOfAliases(about *subject, findings []guard.Finding) []guard.Finding {
+	if len(about.mcp.Readings) == 0 {
+		return findings
+	}
+
+	for _, pattern := range slices.Sorted(maps.Keys(e.policy.Tools)) {
+		if effect.ToolMatches(pattern, about.Tool) {
+			continue
+		}
+		for _, alias := range about.mcp.FindReadings(pattern) {
+			declared, isDeclared := e.policy.Tools.Find(alias).Effect(false)
+			if isDeclared && declared.Changes() && !slices.Contains(guard.Effects(findings), declared) {
+				findings = append(slices.Clip(findings), guard.Finding{Effect: declared})
+			}
+		}
+	}
+	return findings
+}
+
+// findAliases returns the aliases of a tool that the patterns name, unless they name the tool itself.
+func findAliases(tool string, name *mcpname.Name, patterns []string) (aliases []string) {
+	for _, pattern := range patterns {
+		if effect.ToolMatches(pattern, tool) {
+			continue
+		}
+
+		aliases = append(aliases, name.FindReadings(pattern)...)
+		// These two are the names of operations.
+		if pattern != effect.ModelTool && pattern != effect.MemoryTool {
+			aliases = append(aliases, name.FindBare(pattern)...)
+		}
+	}
+	return aliases
+}
+
+// listAliasesFor returns the names under which a rule must be tried again.
+func (s *subject) listAliasesFor(rule *effect.Rule) (aliases []string) {
+	if len(s.mcp.Readings) > 0 {
+		aliases = findAliases(s.Tool, &s.mcp, slices.Concat(rule.Match.Tool, listComparedTools(rule)))
+	}
+	if mayCompareTool(rule) {
+		aliases = append(aliases, s.mcp.Bare...)
+	}
+
+	// The earlier calls may have aliases, even if this one has none.
+	if mayCompareTool(rule) && condition.MayReadEarlier(rule.When.Text) {
+		aliases = append(aliases, s.Tool)
+	}
+	slices.Sort(aliases)
+	return slices.Compact(aliases)
+}
+
+// dropExemptingRules returns the rules without those whose unless_tool has a name that is certainly the MCP tool's.
+// That cannot loosen a shared rule, because the ruling also has what the region decides.
+func (s *subject) dropExemptingRules(rules []effect.Rule) []effect.Rule {
+	if len(s.mcp.Readings) == 0 {
+		return rules
+	}
+
+	names := []string{s.Tool}
+	if s.mcp.CLI != "" {
+		names = append(names, s.mcp.Spelling, s.mcp.Tool())
+	}
+	exempts := func(pattern string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return effect.NameMatches(pattern, name) })
+	}
+	return slices.DeleteFunc(slices.Clone(rules), func(rule effect.Rule) bool {
+		return slices.ContainsFunc(rule.Match.UnlessTool, exempts)
+	})
+}
+
+// applyUnderAliases applies a rule that selects the call only under an alias. It ignores a verdict below mildest.
+func (ev *evaluation) applyUnderAliases(rule *effect.Rule, effects []effect.Effect, mildest effect.Verdict) {
+	aliases := ev.about.listAliasesFor(rule)
+	if len(aliases) == 0 || rule.Audit {
+		return
+	}
+
+	rules := []effect.Rule{*rule}
+	selects := func(d effect.Decision) bool { return len(d.Applied)+len(d.Counted) > 0 }
+	if selects(ev.matchRules(rules, effects)) {
+		return
+	}
+
+	for _, alias := range aliases {
+		renamed := ev.renameTool(alias, rule)
+		renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule))
+		decision := renamed.matchRules(rules, effects)
+		if !selects(decision) {
+			continue
+		}
+
+		// A rule that selects any other name too, as `tool != "mcp__shop__search"` does, has exempted this tool.
+		if !selects(ev.renameTool(unnamedTool, rule).matchRules(rules, effects)) {
+			ev.problems[rule.Name] = renamed.problems[rule.Name]
+			ev.tightenByAlias(*rule, decision.Verdict, mildest)
+		}
+		return
+	}
+}
+
+// renameTool returns an evaluation of one rule for the same call under another name. It shares only the deadline.
+func (ev *evaluation) renameTool(tool string, rule *effect.Rule) *evaluation {
+	about := *ev.about
+	about.Tool = tool
+	about.fits = nil
+
+	renamed := &evaluation{
+		evaluator:        ev.evaluator,
+		about:            &about,
+		conditionRuns:    map[condition.Share]*condition.Evaluation{},
+		conditionResults: map[effect.Condition]bool{},
+		problems:         map[string]string{},
+	}
+	renamed.conditionRunFor(rule).Deadline = ev.conditionRunFor(rule).Deadline
+	return renamed
+}
+
+// renameEarlierCalls gives earlier calls the aliases that the patterns name, unless those name the calls' own tools.
+func renameEarlierCalls(
+	load func() ([]condition.EarlierCall, error), patterns []string,
+) func() ([]condition.EarlierCall, error) {
+	if load == nil {
+		return nil
+	}
+
+	return func() ([]condition.EarlierCall, error) {
+		calls, err := load()
+		calls = slices.Clone(calls)
+		for i, call := range calls {
+			aliases := findAliases(call.Tool, new(mcpname.Parse(call.Tool)), patterns)
+			if len(aliases) > 0 && !slices.Contains(patterns, call.Tool) {
+				calls[i].Tool = aliases[0]
+			}
+		}
+		return calls, err
+	}
+}
+
+// tightenByAlias applies a rule that the region will not apply. verdict is the rule's, if none of its limit is used.
+func (ev *evaluation) tightenByAlias(rule effect.Rule, verdict, mildest effect.Verdict) {
+	const remedy = "the rule names this tool differently. An operator can write `%s` in the rule."
+	advice := ""
+
+	if rule.Above.IsSet() && verdict != effect.Deny {
+		verdict = effect.Ask
+		advice = fmt.Sprintf("The limit of %s can't count this call, because "+remedy, rule.Name, ev.about.Tool)
+		// Nobody may exceed a limit that denies, so a prompt is not enough.
+		if rule.Decision == effect.Deny {
+			rule.By = effect.ByOwner
+		}
+	}
+
+	// The region would accept the owner's approval, unless one of its own rules names the team.
+	hasTeam := func(other *effect.Rule) bool { return other.By == rule.By }
+	team := rule.ApproverTeam()
+	if team != "" && verdict == effect.Ask && !slices.ContainsFunc(ev.ruled.ApprovalRules, hasTeam) {
+		verdict = effect.Deny
+		advice = fmt.Sprintf("Team %s can't be asked to approve this call, because "+remedy, team, ev.about.Tool)
+	}
+	if mildest.Stricter(verdict) {
+		return
+	}
+
+	rule.Decision = verdict
+	rule.Above = effect.Limit{}
+	ev.applyBuiltInRule(rule)
+	ev.ruled.ByAlias = true
+
+	// Another rule may have decided first, but the advice is needed all the same.
+	if verdict == ev.ruled.Verdict && !strings.Contains(ev.ruled.Message, advice) {
+		ev.ruled.Message = strings.TrimSpace(ev.ruled.Message + " " + advice)
+	}
+}
