@@ -50,6 +50,9 @@ func (req *Request) Bind(data *outbox.StepData) {
 	data.Directories = data.AttachSalted(client.DeriveSalt(req.seed, req.Sent.Directories))
 }
 
+// LinkKeyOf returns the link key that all calls with the same tool and arguments share.
+func LinkKeyOf(call *policy.Call) string { return wire.LinkKeyPrefix + call.ContentDigest("") }
+
 // BindRandomKey puts a new link key into the first step of an attempt. No other call has that key, so the region need
 // not see the step before the call runs.
 func (m *Manager) BindRandomKey(att *record.Attempt) {

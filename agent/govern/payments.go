@@ -5,7 +5,6 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Only the region can send a request to a team, or compare the payments of two machines, and it does both by a key. So
@@ -26,7 +25,7 @@ func linkHeldPayment(call *policy.Call, ruled *policy.Ruling) {
 		ruled.LinkKey = ruled.KeylessRepeat.Key
 	case call.Owner().IsScoped():
 		// Each scope has another call ID, so an approver would otherwise sign each payment as the first.
-		ruled.LinkKey = wire.LinkKeyPrefix + call.ContentDigest("")
+		ruled.LinkKey = approval.LinkKeyOf(call)
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/nameflaw"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
@@ -84,6 +86,15 @@ func checkProjectLimits(layer *constitution.Layer) error {
 	return nil
 }
 
+// ProjectRulesPath returns the path of [FileProjectRules] in a project. It ends in .yml if only that file exists.
+func ProjectRulesPath(root string) string {
+	path := filepath.Join(root, FileProjectRules)
+	if short := strings.TrimSuffix(path, ".yaml") + ".yml"; homefile.IsMissing(path) && !homefile.IsMissing(short) {
+		return short
+	}
+	return path
+}
+
 // ProjectLayer returns the rules of the project in the directory root, or nil if it has none. It reads the file each
 // time. The caller must not change the result.
 func (p *Policy) ProjectLayer(root string) *constitution.Layer {
@@ -91,7 +102,7 @@ func (p *Policy) ProjectLayer(root string) *constitution.Layer {
 		return nil
 	}
 
-	text, err := readProjectFile(filepath.Join(root, FileProjectRules))
+	text, err := readProjectFile(ProjectRulesPath(root))
 	return p.parsed.layer(newLayerFile(text, err), effect.ProjectLayer, p.Labels)
 }
 
@@ -165,7 +176,29 @@ func (f layerFile) parse(of effect.Layer, inherited map[string][]string) (*const
 	if f.readErr != "" {
 		return nil, errors.New(f.readErr)
 	}
-	return ParseLocalLayer([]byte(f.text), of, inherited)
+
+	layer, err := ParseLocalLayer([]byte(f.text), of, inherited)
+	if err != nil {
+		return nil, err
+	}
+	return layer, checkSelectedNames(layer.Rules)
+}
+
+// checkSelectedNames returns an error if a rule selects a name that can never match. These files take effect without a
+// command that would check them.
+func checkSelectedNames(rules []effect.Rule) error {
+	for _, rule := range rules {
+		for _, name := range slices.Concat(rule.Match.Tool, rule.Match.Who) {
+			kind := nameflaw.Who
+			if slices.Contains(rule.Match.Tool, name) {
+				kind = nameflaw.Tool
+			}
+			if flaw := nameflaw.Find(name, kind); flaw != "" {
+				return fmt.Errorf("%q can never match: %s", name, flaw)
+			}
+		}
+	}
+	return nil
 }
 
 // quotedBytesMax limits what a denial repeats of a file.

@@ -57,6 +57,12 @@ func numberedLines(format string, count int) string {
 	return text.String()
 }
 
+func TestProjectLayer_ReadsShortExtension(t *testing.T) {
+	root := t.TempDir()
+	check.NoError(t, os.WriteFile(filepath.Join(root, "bizra.yml"), []byte("rules: [{name: r, deny: {tool: x}}]"), 0o600))
+	check.Equal(t, DefaultPolicy().ProjectLayer(root).Rules[0].Match.Tool, []string{"x"})
+}
+
 func TestProjectLayer_HostileFileOnlyDenies(t *testing.T) {
 	const rule = "- {name: r%d, deny: {tool: x}}\n"
 	policy := DefaultPolicy()
@@ -79,6 +85,8 @@ func TestProjectLayer_HostileFileOnlyDenies(t *testing.T) {
 	for text, valid := range map[string]bool{
 		"rules: [{name: payment, deny: {label: production}}]": true,
 		"rules: [{name: payment, ask: {tool: x}}]":            false,
+		"rules: [{name: r, deny: {tool: “refund”}}]":          false,
+		"rules: [{name: r, deny: {tool: 'a|b'}}]":             false,
 		"tools: {refund: {does: reads}}":                      false,
 		"labels: {a: '{a,b}{a,b}'}":                           false,
 		"labels: {a: '**/a/**/*.*'}":                          true,

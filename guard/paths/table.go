@@ -25,7 +25,7 @@ guard    /usr/local/bin/bizra /usr/bin/bizra .bizra-dev/
 guard    ~/.cursor/hooks.json ~/.cursor/permissions.json ~/.cursor/cli-config.json
 guard    .cursor/hooks.json .cursor/cli.json
 guard    AGENT_SETTINGS
-guard    .cursor bizra.yaml
+guard    .cursor bizra.yaml bizra.yml
 guard    .vscode/mcp.json .git/hooks/ .git/config managed-settings.json managed-mcp.json ~/.gitconfig
 guard    ~/.config/git/config ~/.config/git/hooks/
 guard    ~/.gnupg/*.conf ~/.ssh/config ~/.ssh/authorized_keys ~/.ssh/authorized_keys2 ~/.ssh/rc /etc/sudoers

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/agent/internal/nameflaw"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
@@ -88,9 +89,9 @@ func (c *nameCheck) checkDeclarations(tools effect.Declarations) {
 		}
 
 		for _, argument := range tools[tool].Keep {
-			flaw := findFlaw(argument, argumentFlaws, argumentFieldFlaws)
+			flaw := nameflaw.Find(argument, nameflaw.Argument, nameflaw.ArgumentField)
 			if flaw == "" && strings.Contains(argument, " ") && !slices.Contains(c.read, argument) {
-				flaw = "no condition reads an argument of this name; " + adviceList
+				flaw = "no condition reads an argument of this name; " + nameflaw.AdviceList
 			}
 			c.refuse("argument", argument, flaw)
 		}
@@ -107,11 +108,11 @@ func (c *nameCheck) checkRule(index int, rule *effect.Rule) {
 	c.moveToRule(index, "when")
 	names := condition.FindNames(rule.When.Text)
 	for _, argument := range slices.Concat(slices.Concat(names.Arguments...), names.Kept) {
-		c.refuse("argument", argument, findFlaw(argument, argumentFlaws))
+		c.refuse("argument", argument, nameflaw.Find(argument, nameflaw.Argument))
 	}
 	for _, program := range names.Programs {
 		if program.Function == "" {
-			c.refuse("program", program.Text, findFlaw(program.Text, literalFlaws, programFlaws))
+			c.refuse("program", program.Text, nameflaw.Find(program.Text, nameflaw.Literal, nameflaw.Program))
 		}
 	}
 	for _, tool := range names.Tools {
@@ -121,7 +122,7 @@ func (c *nameCheck) checkRule(index int, rule *effect.Rule) {
 
 func (c *nameCheck) checkSelectors(match *effect.Match) {
 	for _, name := range slices.Concat(match.Who, match.UnlessWho) {
-		c.refuse("name", name, findFlaw(name, whoFlaws))
+		c.refuse("name", name, nameflaw.Find(name, nameflaw.Who))
 	}
 	for _, tool := range slices.Concat(match.Tool, match.UnlessTool) {
 		if !c.refuse("tool", tool, c.findToolFlaw(tool)) {
@@ -141,16 +142,16 @@ func (c *nameCheck) checkSelectors(match *effect.Match) {
 func (c *nameCheck) checkToolLiteral(literal condition.Literal, all []condition.Literal) {
 	text := literal.Text
 	compare := literalComparisons[literal.Function]
-	flaw := findFlaw(text)
+	flaw := nameflaw.Find(text)
 	switch {
 	case flaw != "" || compare == nil: // a regular expression has its own punctuation
 	case literal.Folding == "lowerAscii" && strings.ContainsFunc(text, isBetween('A', 'Z')),
 		literal.Folding == "upperAscii" && strings.ContainsFunc(text, isBetween('a', 'z')):
 		flaw = "it has letters that " + literal.Folding + "() never returns"
 	case literal.Function != "":
-		flaw = findFlaw(text, partFlaws)
+		flaw = nameflaw.Find(text, nameflaw.Part)
 	default:
-		flaw = cmp.Or(findFlaw(text, literalFlaws), c.findToolFlaw(text))
+		flaw = cmp.Or(nameflaw.Find(text, nameflaw.Literal), c.findToolFlaw(text))
 	}
 	if c.refuse("tool", text, flaw) || compare == nil || literal.Folding != "" {
 		return
@@ -212,9 +213,9 @@ func (c *nameCheck) findToolFlaw(tool string) string {
 		return effect.ToolMatches(tool, name) || (strings.Contains(name, " ") && effect.ToolMatches(name, tool))
 	})
 
-	flaw := findFlaw(tool, toolFlaws)
+	flaw := nameflaw.Find(tool, nameflaw.Tool)
 	if flaw == "" && strings.Contains(tool, " ") && !isDeclared {
-		return "it has a space; " + adviceList + ", or declare a tool of this name under tools"
+		return "it has a space; " + nameflaw.AdviceList + ", or declare a tool of this name under tools"
 	}
 	return flaw
 }
@@ -238,7 +239,7 @@ func (c *nameCheck) warnOfTypo(tool string) {
 
 // checkArgumentField checks the value of a field that takes one argument's name.
 func (c *nameCheck) checkArgumentField(name string) {
-	if !c.refuse("argument", name, findFlaw(name, argumentFlaws, argumentFieldFlaws)) && strings.Contains(name, " ") {
+	if !c.refuse("argument", name, nameflaw.Find(name, nameflaw.Argument, nameflaw.ArgumentField)) && strings.Contains(name, " ") {
 		c.warn("%q is the name of one argument, although it has a space", name)
 	}
 }
@@ -248,13 +249,13 @@ var barePatterns = regexp.MustCompile(`^[!a-z0-9*._-]+(,? [!a-z0-9*._-]+|,[!a-z0
 
 func (c *nameCheck) checkLabelPattern(pattern string) {
 	// The names of files and directories do have dashes and apostrophes, as in "Ada’s notes".
-	flaw := findInvisible(pattern)
+	flaw := nameflaw.FindInvisible(pattern)
 	if !strings.ContainsAny(pattern, "/ ") {
-		flaw = findFlaw(pattern)
+		flaw = nameflaw.Find(pattern)
 	}
 
-	flaw = cmp.Or(flaw, matchFlaws(pattern, labelFlaws))
+	flaw = cmp.Or(flaw, nameflaw.Match(pattern, nameflaw.Label))
 	if !c.refuse("pattern", pattern, flaw) && barePatterns.MatchString(pattern) {
-		c.warn("%q is one pattern: %s", pattern, adviceList)
+		c.warn("%q is one pattern: %s", pattern, nameflaw.AdviceList)
 	}
 }

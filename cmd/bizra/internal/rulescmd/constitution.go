@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -146,7 +145,7 @@ func (opts *constitutionShowOptions) projectRules(cmd *cobra.Command) ([]byte, e
 }
 
 func projectRulesPath() string {
-	return filepath.Join(settings.WorkingProject(), settings.FileProjectRules)
+	return settings.ProjectRulesPath(settings.WorkingProject())
 }
 
 func writeModelBudget(w io.Writer, limits budget.Limits) {

@@ -1,4 +1,6 @@
-package lint
+// Package nameflaw finds the mistakes that keep a name in a rule from ever matching, such as typographic quotes. It
+// looks at one name at a time; package lint also compares the names of a policy with each other.
+package nameflaw
 
 import (
 	"cmp"
@@ -10,65 +12,67 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// flaw is a mistake that no real name of some kind has.
-type flaw struct {
+// Flaw is a mistake that no real name of some kind has.
+type Flaw struct {
 	pattern *regexp.Regexp
 	reason  string
 }
 
-const adviceList = "write several names as a list, as in [a, b]"
+// AdviceList says how to write several names.
+const AdviceList = "write several names as a list, as in [a, b]"
 
 // The flaws of each kind of name.
 var (
-	separator = flaw{regexp.MustCompile(`[|,;]| [&+/] |&&`), "it has a separator; " + adviceList}
-	padding   = flaw{regexp.MustCompile(`^ | $`), "it begins or ends with a space"}
-	quoting   = flaw{regexp.MustCompile("^['\"`]|['\"`]$|^<.*>$"), "its quotes or brackets are part of the name"}
-	wildcard  = flaw{regexp.MustCompile(`\*`), "a condition has no wildcards; use startsWith()"}
-	regex     = flaw{
+	separator = Flaw{regexp.MustCompile(`[|,;]| [&+/] |&&`), "it has a separator; " + AdviceList}
+	padding   = Flaw{regexp.MustCompile(`^ | $`), "it begins or ends with a space"}
+	quoting   = Flaw{regexp.MustCompile("^['\"`]|['\"`]$|^<.*>$"), "its quotes or brackets are part of the name"}
+	wildcard  = Flaw{regexp.MustCompile(`\*`), "a condition has no wildcards; use startsWith()"}
+	regex     = Flaw{
 		regexp.MustCompile(`[()\[\]{}?\\^]|\$$|[_:]\.\*$|^\.\*$`),
 		"it is not a regular expression or a glob; only a * at the end is special",
 	}
 
-	toolFlaws = []flaw{
+	Tool = []Flaw{
 		separator, padding, quoting, regex,
 		{regexp.MustCompile(`^!`), "to exempt a tool, use unless_tool"},
 		{regexp.MustCompile(`[.:]$`), "it ends with punctuation"},
 		{regexp.MustCompile(`^mcp__[^_*]+(_[^_*]+)*(__)?$`), "it names only a server; write mcp__SERVER__*"},
 	}
-	whoFlaws = []flaw{
+	Who = []Flaw{
 		separator, regex,
-		{regexp.MustCompile(`^agent:.*:| (agent|owner|team):| unattended$`), "it has a second name; " + adviceList},
+		{regexp.MustCompile(`^agent:.*:| (agent|owner|team):| unattended$`), "it has a second name; " + AdviceList},
 		{regexp.MustCompile("^\\w+:['\"`!<]"), "its quotes or punctuation are part of the name"},
 	}
-	argumentFlaws      = []flaw{separator, padding, quoting}
-	argumentFieldFlaws = []flaw{
+	Argument      = []Flaw{separator, padding, quoting}
+	ArgumentField = []Flaw{
 		{regexp.MustCompile(`^args[.\[]|\(.*\)$|\*`), "write the plain name of one argument, such as amount"},
 	}
-	literalFlaws = []flaw{wildcard, {regexp.MustCompile(`^$`), "it is empty"}}
-	partFlaws    = []flaw{separator, wildcard}
-	programFlaws = []flaw{separator, padding, {regexp.MustCompile(`/| -`), "programs has no directories or options"}}
-	labelFlaws   = []flaw{
+	Literal = []Flaw{wildcard, {regexp.MustCompile(`^$`), "it is empty"}}
+	Part    = []Flaw{separator, wildcard}
+	Program = []Flaw{separator, padding, {regexp.MustCompile(`/| -`), "programs has no directories or options"}}
+	Label   = []Flaw{
 		padding,
-		{regexp.MustCompile(`\|`), "it has a separator; " + adviceList},
-		{regexp.MustCompile(`\{.*,.*\}`), "braces are not expanded; " + adviceList},
+		{regexp.MustCompile(`\|`), "it has a separator; " + AdviceList},
+		{regexp.MustCompile(`\{.*,.*\}`), "braces are not expanded; " + AdviceList},
 		{regexp.MustCompile(`^!?[\p{Pi}\p{Pf}„‚]|[\p{Pi}\p{Pf}]$`), "it is in typographic quotes; use plain ones"},
 		{regexp.MustCompile(`^\^`), "it is a glob, not a regular expression"},
 	}
 )
 
-// findFlaw returns why a name can never match, or "". It always checks the characters, and then the given flaws.
-func findFlaw(name string, flaws ...[]flaw) string {
+// Find returns why a name can never match, or "". It always checks the characters, and then the given flaws.
+func Find(name string, flaws ...[]Flaw) string {
 	if mixedScripts.MatchString(name) {
 		return fmt.Sprintf("it mixes Latin letters with lookalikes, as in %+q; type it again", name)
 	}
 	return cmp.Or(
-		findInvisible(name),
+		FindInvisible(name),
 		findTypographic(name),
-		matchFlaws(name, slices.Concat(flaws...)),
+		Match(name, slices.Concat(flaws...)),
 	)
 }
 
-func matchFlaws(name string, flaws []flaw) string {
+// Match returns the reason of the first flaw that a name has, or "".
+func Match(name string, flaws []Flaw) string {
 	for _, one := range flaws {
 		if one.pattern.MatchString(name) {
 			return one.reason
@@ -86,7 +90,8 @@ var (
 	substitutes = regexp.MustCompile(`[\p{Pi}\p{Pf}\p{Pd}„‚′″´ʼ−…∗•、。「」ﬀ-ﬆ！-～\x{1D400}-\x{1D7FF}\x{FFFD}]`)
 )
 
-func findInvisible(name string) string {
+// FindInvisible returns why a name with an invisible character can never match, or "".
+func FindInvisible(name string) string {
 	for _, r := range name {
 		if r != ' ' && (effect.VisibleName(string(r)) == "" || unicode.Is(unicode.Cf, r)) {
 			return fmt.Sprintf("it has the invisible character %U; type it again", r)
