@@ -82,6 +82,8 @@ func TestAnalyze_VerdictsUnderDefaultRules(t *testing.T) {
 	for _, c := range []struct{ fields, attachment, want string }{
 		{bash + `{"command":"go test ./..."}`, "", "allow"},
 		{bash + harmful, "", "deny"},
+		{`"tool":"frobnicate","input":{}`, "", "ask"},
+		{`"tool":"frobnicate","input":{},"effects":[]`, "", "allow"},
 		{bash + `{"command":"psql -f orders.sql"}`, "", "allow disk"},
 		{bash + `{"command":"bizra agent reset a"}`, "", "deny"},
 		{bash + `{"command":"bizra access register b=b.key"}`, "", "deny"},

@@ -103,10 +103,11 @@ func (c *call) examine(at directories) (findings []guard.Finding) {
 		Budget:   &c.budget,
 	}
 
-	// A sender that has signed effects knows the declarations in its code, and marks an undeclared tool itself. Under a
-	// constitution without the label, the analysis stays that of 0.1.0, so that an audit confirms old entries.
+	// A sender that has signed effects, even an empty list, knows the declarations in its code, and marks an undeclared
+	// tool itself. Under a constitution without the label, the analysis stays that of 0.1.0, so that an audit confirms
+	// old entries.
 	_, hasLabel := c.policy.Labels[string(effect.Undeclared)]
-	named.Described = !hasLabel || len(effect.ReadList(pci.ReadObject(c.data))) > 0
+	named.Described = !hasLabel || pci.ReadObject(c.data).Has("effects")
 
 	for _, reading := range named.WithShell() {
 		trace := c.guard.Trace(reading)
