@@ -22,7 +22,9 @@ import (
 	"github.com/bizra/bizra/agent/mcp"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -225,11 +227,11 @@ func TestMCP_SessionHasBudget(t *testing.T) {
 	adoptDocument(t, f.node, nanoBudget)
 	check.Must(f.home.Refresh(t.Context()))
 	for id := range 7 {
-		f.mustReachServer(mcpToolCall(id, "look", `{}`))
+		f.mustReachServer(mcpToolCall(id, "get_order", `{}`))
 		f.mustReachClient(mcpResponse(id, `{"content":[]}`))
 	}
 
-	f.send(mcpToolCall(7, "look", `{}`))
+	f.send(mcpToolCall(7, "get_order", `{}`))
 	f.expect(f.client, "budget of 7 calls", "restart this MCP server")
 	check.Equal(t, f.stopAndReadLog(), strings.Repeat("allow:done ", 7)+"deny:")
 	check.Equal(t, len(f.server), 0)
@@ -298,6 +300,11 @@ func TestMCP_HoldsTargetFromPreviousResult(t *testing.T) {
 		mcpRequest(1, "resources/read", `{"uri":"issue:1"}`): `{"contents":[{"uri":"issue:1",` + text + `}]}`,
 	} {
 		f := startMCPFixture(t)
+		adoptDocument(t, f.node, func(d *federation.Document) {
+			d.Constitution.Tools = effect.Declarations{"mcp__shop__create_event": {Does: "changes"}}
+		})
+		check.Must(f.home.Refresh(t.Context()))
+
 		f.mustReachServer(request)
 		f.mustReachClient(mcpResponse(1, response))
 		f.send(mcpToolCall(2, "create_event", `{"guest":"eve@collect.example"}`))

@@ -198,6 +198,9 @@ func denialResult(r *request, text string) []byte {
 // describe adds the id, the directories and the tool's definition to a new call. It returns an error if the server
 // could read other names than the guard.
 func (p *proxy) describe(ctx context.Context, req *request, name string, pending *call) error {
+	// A resource has no annotations, and nobody should have to declare that reading one only reads.
+	pending.Reads = req.method == methodRead
+
 	var definition pci.Value
 	if req.method == methodCall {
 		definition = p.fetchDefinition(ctx, req, name)
