@@ -139,6 +139,7 @@ func TestToolCalls_LimitsTotalArgumentSize(t *testing.T) {
 		r:       httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathChat, nil),
 		token:   ListTokens(h.home.Dir)[0],
 		session: "s",
+		request: &dialect.Request{},
 	}
 
 	half := []byte(`{"text":"` + strings.Repeat("a", argumentsBytesMax/2-len(`{"text":""}`)) + `"}`)
