@@ -48,7 +48,7 @@ func shopToolsIn(cli string) []string {
 	case agentcli.Copilot:
 		return prefixed("my-shop-", "get-all-orders", "list_every_customer_with_an_open_invoice_in_any_of_the_w")
 	case agentcli.Qwen:
-		return prefixed("mcp__my-shop__", "get.all-orders", "list_every_cus___invoice_in_any_of_the_warehouses")
+		return prefixed("mcp__my-shop__", "get_all-orders_1659yc1", "list_every_customer_with_an_open_invoice__0nd9whx")
 	default:
 		return prefixed("my-shop_", "get_all-orders", longTool)
 	}

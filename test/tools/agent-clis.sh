@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 clis=${AGENT_CLIS:-/var/cache/bizra-agent-clis} # not in the home of root, which the CLIs cannot read
 go=${GO:-go}
-packages=(@anthropic-ai/claude-code@2.1.353 @openai/codex@0.177.3 @google/gemini-cli@0.72.0 @github/copilot@1.0.102 @qwen-code/qwen-code@0.15.10 opencode-ai@1.19.5)
+packages=(@anthropic-ai/claude-code@2.1.353 @openai/codex@0.177.3 @google/gemini-cli@0.72.0 @github/copilot@1.0.102 @qwen-code/qwen-code@0.35.1 opencode-ai@1.19.5)
 if [ "${AGENT_CLIS_VERSIONS:-}" = latest ]; then
 	packages=("${packages[@]%@*}")
 fi
