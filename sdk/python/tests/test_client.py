@@ -107,7 +107,7 @@ def test_branches_merge_and_rollback(federation: tuple[str, Path]) -> None:
         merged = c.merge(*(c.step(idea, "validated", "it works", observation=0.9) for idea in ideas[:2]))
         back = c.rollback(c.step(ideas[2], "failed", "no airport"), start, "a dead end")
         assert (merged.state, back.state) == ("validated", "active")
-        again = c.call(merged, "book", "buy the ticket")  # through committed and active
+        again = c.call(merged, "book", "buy the ticket", effects=[])  # through committed and active
         assert c.attested(again).finality == "attested"
         record = verify(c.bundle(again), document)
         assert record.accepted and record.attested
@@ -146,7 +146,7 @@ def test_async_client(federation: tuple[str, Path]) -> None:
 def test_steps_pass_through_states(client: Client) -> None:
     tip = client.open()
     for to in "suspended", "computing", "failed", "computing", "validated", "failed", "computing", "validated", "terminated":
-        tip = client.call(tip, "walk") if to == "computing" else client.step(tip, to)
+        tip = client.call(tip, "walk", effects=[]) if to == "computing" else client.step(tip, to)
         assert tip.state == to
 
 
@@ -226,7 +226,7 @@ def test_signs_again_under_new_rules(client: Client) -> None:
     assert client.open().state == "init"
 
     client._policy["document_digest"] = "0" * 64
-    assert client.call(client.agent_id, "look").state == "computing"
+    assert client.call(client.agent_id, "look", effects=[]).state == "computing"
 
 
 def test_lost_answer_makes_no_second_proof(client: Client, node: Node) -> None:

@@ -120,7 +120,7 @@ def test_misuse(client):
     with pytest.raises(TypeError, match="to_thread"):
         think(AsyncClient(Key()), start, Mock(), key=str)
     with pytest.raises(ValueError, match="is computing"):
-        think(client, client.call(start, "work"), Mock(), key=str)
+        think(client, client.call(start, "work", effects=[]), Mock(), key=str)
 
 
 def test_rules_can_name_every_call(client):
