@@ -137,6 +137,10 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 		r.call.Conversation, err = parseString(value, textBytesMax)
 	case "scope":
 		r.call.Scope, err = parseString(value, textBytesMax)
+	case "cli":
+		var cli string
+		cli, err = parseString(value, textBytesMax)
+		r.call.OfClaudeCode = cli == "claude-code"
 	case "budget":
 		r.call.Budget, err = parseString(value, textBytesMax)
 	case "step":

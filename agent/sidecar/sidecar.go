@@ -259,7 +259,7 @@ func (s *Sidecar) signingAgent(claimed string) string {
 // Before is [govern.Governor.Before].
 func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	own := *c
-	own.OfClaudeCode = c.Agent == "claude-code"
+	own.OfClaudeCode = c.OfClaudeCode || c.Agent == "claude-code"
 	startDeadline := time.Now().Add(startTimeout)
 	err := s.awaitHome()
 	if err == nil {

@@ -50,7 +50,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: dir }: PreToolUseHookInput) => {
     const conversation = tool.startsWith("mcp__") ? session : undefined;
     const scope = sharesCalls ? "" : currentConversation() || session; // that hook knows no scope either
-    return { session, call, dir, conversation, scope };
+    return { session, call, dir, conversation, scope, cli: "claude-code" };
   };
 
   // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.
