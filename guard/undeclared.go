@@ -37,9 +37,17 @@ func (g *Guard) markUndeclared(call Call, found []Finding) []Finding {
 
 // explainDeclaration tells the user how to declare a tool.
 func explainDeclaration(call Call) string {
-	how := fmt.Sprintf("add `tools: {%q: {does: changes}}` to the constitution", excerpt(call.Tool))
+	// People paste the example, and "changes" would let a payment run unasked.
+	does := "changes"
+	for name := range call.Input {
+		if match.Any(act.Words(name), "amount", "cents", "currency") {
+			does = "pays"
+		}
+	}
+
+	how := fmt.Sprintf("add `tools: {%q: {does: %s}}` to the constitution", excerpt(call.Tool), does)
 	if call.FromSDK {
-		how = "write `@bizra.tool(\"changes\")` in Python or `{ does: \"changes\" }` in TypeScript, or " + how
+		how = fmt.Sprintf("write `@bizra.tool(%q)` in Python or `{ does: %[1]q }` in TypeScript, or %s", does, how)
 	}
 	return "Nobody has declared what this tool does. To declare it, its developer can " + how +
 		". The choices are reads, changes, deletes, pays, messages and grants."

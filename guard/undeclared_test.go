@@ -114,3 +114,13 @@ func TestDefaultRules_HoldPayingTools(t *testing.T) {
 		}
 	}
 }
+
+func TestExamine_AdvisesPaysForToolWithAmount(t *testing.T) {
+	marking := guard.New(guard.Config{Labels: map[string][]string{"undeclared": nil}})
+	for argument, want := range map[string]string{"amount_cents": "{does: pays}", "note": "{does: changes}"} {
+		found := marking.Examine(guard.Call{Tool: "remit", Input: map[string]any{argument: "5"}})
+		if len(found) != 1 || !strings.Contains(found[0].Advice, want) {
+			t.Errorf("with %s, the findings are %+v, want the advice %s", argument, found, want)
+		}
+	}
+}

@@ -44,6 +44,13 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		Repeat:       att.Ruling.KeylessRepeat != nil,
 		Disclosed:    m.settings.IsStandalone() || att.Ruling.ApproverTeam() != "",
 	}
+	if att.Ruling.IgnoresScope {
+		request.Conversation = ""
+	}
+	if att.Call.User != "" {
+		request.User = homefile.KeyOf(att.Call.User)
+	}
+
 	// If the region remembers the idempotency key, the request covers that key and the input in its keyed form.
 	if repeat := att.Ruling.Repeat; repeat != nil {
 		request.Key = att.RegionKey()

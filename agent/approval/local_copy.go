@@ -159,6 +159,10 @@ func (m *Manager) verifyCopy(req *Request, id string) error {
 // ruleFor returns an active rule that requires approval for a request's tool and effects, preferably the one that the
 // request names. Otherwise it returns the built-in rule that the request names, or the zero value.
 func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
+	if req.Repeat {
+		return fate.RepeatRule()
+	}
+
 	policy, _ := m.settings.PolicyOrDefault()
 	rules := policy.Rules
 	if policy.Floor != nil {

@@ -46,6 +46,7 @@ type Request struct {
 	// The call ID covers these fields.
 	AgentID      string          `json:"agent_id"`
 	Conversation string          `json:"conversation,omitempty"` // see [policy.Owner.Approvals]
+	User         string          `json:"user,omitempty"`         // digest of [policy.Call.User]
 	Project      string          `json:"project"`
 	Dir          string          `json:"dir"`
 	Tool         string          `json:"tool"`
@@ -115,10 +116,14 @@ func (m *Manager) Fingerprint(req *Request) [32]byte {
 		agent = ""
 	}
 
-	return m.settings.CallSalt(homefile.Marshal([]any{
+	fields := []any{
 		agent, req.Conversation, req.Project, req.Dir, req.Tool, req.ToolVersion,
 		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed, req.Key,
-	}))
+	}
+	if req.User != "" { // any other call keeps the ID that its stored request has
+		fields = append(fields, req.User)
+	}
+	return m.settings.CallSalt(homefile.Marshal(fields))
 }
 
 // Identify computes the call ID of a request, and sets Call and ID. Both are "" if the input is larger than

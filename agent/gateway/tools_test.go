@@ -185,6 +185,7 @@ func TestToolCalls_RequestApprovalForEachEndUser(t *testing.T) {
 		"user":              {field: `"user":%q`, requests: 2},
 		"safety identifier": {field: `"user":"app","safety_identifier":%q`, requests: 2},
 		"metadata":          {field: `"metadata":{"user_id":%q}`, requests: 2},
+		"one conversation":  {`"user":%q`, []string{HeaderSession, "room"}, 2},
 		"agent CLI":         {`"metadata":{"user_id":%q}`, []string{"X-Claude-Code-Session-Id", "s"}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {

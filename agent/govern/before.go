@@ -67,6 +67,7 @@ func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 		if att.Ruling.KeylessRepeat == nil && pipe.recorder.FindRepeat(call) != nil {
 			att = pipe.newAttempt(call, began)
 		}
+		att = pipe.matchRequestedRepeat(ctx, att)
 	}
 	att = pipe.matchRequestedOrigin(ctx, att)
 

@@ -1,6 +1,8 @@
 package govern
 
 import (
+	"context"
+
 	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
@@ -10,23 +12,39 @@ import (
 // Only the region can send a request to a team, or compare the payments of two machines, and it does both by a key. So
 // some payments without an idempotency key get a [policy.Ruling.LinkKey].
 
-// linkHeldPayment sets the link key of a payment that requires approval. It may clear the scope of call.
+// linkHeldPayment sets the link key of a payment that may require approval.
 func linkHeldPayment(call *policy.Call, ruled *policy.Ruling) {
-	isHeldPayment := ruled.Verdict == effect.Ask && effect.MovesMoney(ruled.Effects)
-	if !isHeldPayment || call.Key != "" || call.IsRepeatable() {
+	mayBeHeld := ruled.Verdict != effect.Deny && ruled.MayNeedApproval()
+	if !mayBeHeld || !effect.MovesMoney(ruled.Effects) || call.Key != "" || call.IsRepeatable() {
 		return
 	}
 
 	switch {
-	case call.IsIdempotent():
-		// The region would take a linked payment for a retry, which needs no approval. So all scopes share one request.
-		call.Scope = ""
+	case call.IsIdempotent(), ruled.Verdict == effect.Allow:
+		// With a key, the region would take an idempotent payment for a retry, and hold one that is within its limit.
+		// So equal ones share one request, whose approval pays once.
+		ruled.IgnoresScope = call.Owner().IsScoped()
 	case ruled.KeylessRepeat != nil:
 		ruled.LinkKey = ruled.KeylessRepeat.Key
 	case call.Owner().IsScoped():
 		// Each scope has another call ID, so an approver would otherwise sign each payment as the first.
 		ruled.LinkKey = approval.LinkKeyOf(call)
 	}
+}
+
+// matchRequestedRepeat returns att, or the same payment as a repeat if another instance has requested that. Only the
+// instance that has made the first payment knows of it, but the decision on the repeat must bind all of them.
+func (p *pipeline) matchRequestedRepeat(ctx context.Context, att *record.Attempt) *record.Attempt {
+	if !p.home.IsStandalone() || att.Call.Key != "" || att.Ruling.KeylessRepeat != nil {
+		return att
+	}
+
+	facts := p.factsOf(att.Call)
+	facts.FindRepeat = func() *policy.Repeat { return &policy.Repeat{} }
+	if repeat := p.newAttemptWithFacts(att.Call, facts, att.Began); p.gate.NewInquiry(repeat).HasRequest(ctx) {
+		return repeat
+	}
+	return att
 }
 
 // linkAllowedPayment gives a payment that no rule holds a random key, if a rule names the approver of its repeats.

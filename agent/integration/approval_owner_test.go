@@ -44,7 +44,9 @@ func TestKeylessRepeat_RunsOnceForEachApproval(t *testing.T) {
 	region := startRegionWithRules(t, asksLarge)
 	home := region.newWorkstation()
 	governtest.RunCall(t, home, keylessRefund(t, 20, ""))
-	region.approve(home, wantHeld(t, home, keylessRefund(t, 20, ""), earlierMayRun))
+	id := wantHeld(t, home, keylessRefund(t, 20, ""), earlierMayRun)
+	check.Equal(t, check.Must(home.Approvals().PendingCall(governtest.CallIDOf(id))).Rule, "repeat")
+	region.approve(home, id)
 
 	repeat := keylessRefund(t, 20, "")
 	governtest.WantVerdict(t, home, "the approved repeat", repeat, effect.Allow)
@@ -94,4 +96,29 @@ func TestGatewayUser_OwnsApprovalThatSDKShares(t *testing.T) {
 		governtest.WantVerdict(t, home, user+" at the gateway", atGateway(user), effect.Allow)
 		governtest.RunCall(t, home, keylessRefund(t, 900, "run of "+user))
 	}
+}
+
+func TestScope_PaymentOverLimitIsRequestedOnce(t *testing.T) {
+	avoidMidnight()
+	region := startRegionWithRules(t, `{name: daily, ask: {tool: refund}, above: {sum: amount, limit: 100, per: day}}`)
+	first, second := region.newContainer(), region.newContainer()
+	governtest.RunCall(t, first, keylessRefund(t, 90, "run 0"))
+
+	id := wantHeld(t, first, keylessRefund(t, 60, "run 1"), "")
+	check.Equal(t, wantHeld(t, second, keylessRefund(t, 60, "run 2"), ""), id)
+
+	region.approve(first, id)
+	governtest.RunCall(t, first, keylessRefund(t, 60, "run 1"))
+	wantHeld(t, second, keylessRefund(t, 60, "run 2"), "")
+}
+
+func TestKeylessRepeat_BindsOtherInstances(t *testing.T) {
+	region := startRegionWithRules(t, asksLarge)
+	first, second := region.newContainer(), region.newContainer()
+	governtest.RunCall(t, first, keylessRefund(t, 20, ""))
+	id := wantHeld(t, first, keylessRefund(t, 20, ""), earlierMayRun)
+
+	check.Equal(t, wantHeld(t, second, keylessRefund(t, 20, ""), earlierMayRun), id)
+	region.approve(second, id)
+	governtest.RunCall(t, second, keylessRefund(t, 20, ""))
 }

@@ -50,8 +50,8 @@ func TestTwoIntegrations_ShareRecordAndApproval(t *testing.T) {
 			return d.Approval
 		}
 
-		attempt("note", true)
-		attempt("note", false)
+		attempt("get_note", true)
+		attempt("get_note", false)
 		w, err := h.Approvals().PendingCall(governtest.CallIDOf(attempt("refund", true)))
 		check.NoError(t, err)
 		approve(t, n, h, w, true)
@@ -64,7 +64,7 @@ func TestTwoIntegrations_ShareRecordAndApproval(t *testing.T) {
 			ID:    "s",
 		}))
 		governtest.Flush(t, h)
-		const note, refund = "mcp__shop__note amount=500:allow:done", "mcp__shop__refund amount=500:ask:"
+		const note, refund = "mcp__shop__get_note amount=500:allow:done", "mcp__shop__refund amount=500:ask:"
 		governtest.WantRecords(t, h, 0, note, note, refund, refund+"done", refund)
 		proofs, _ := readLedgerFrom(t, n, from)
 		if ran := slices.DeleteFunc(proofs, func(p recordedProof) bool {

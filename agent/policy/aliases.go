@@ -105,7 +105,7 @@ func (ev *evaluation) applyUnderAliases(rule *effect.Rule, effects []effect.Effe
 
 	for _, alias := range aliases {
 		renamed := ev.renameTool(alias, rule)
-		renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule))
+		renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule), ev.about.Tool, alias)
 		decision := renamed.matchRules(rules, effects)
 		if !selects(decision) {
 			continue
@@ -138,8 +138,9 @@ func (ev *evaluation) renameTool(tool string, rule *effect.Rule) *evaluation {
 }
 
 // renameEarlierCalls gives earlier calls the aliases that the patterns name, unless those name the calls' own tools.
+// The calls of tool get alias, as the present one does.
 func renameEarlierCalls(
-	load func() ([]condition.EarlierCall, error), patterns []string,
+	load func() ([]condition.EarlierCall, error), patterns []string, tool, alias string,
 ) func() ([]condition.EarlierCall, error) {
 	if load == nil {
 		return nil
@@ -150,6 +151,9 @@ func renameEarlierCalls(
 		calls = slices.Clone(calls)
 		for i, call := range calls {
 			aliases := findAliases(call.Tool, new(mcpname.Parse(call.Tool)), patterns)
+			if call.Tool == tool && alias != tool {
+				aliases = append(aliases, alias)
+			}
 			if len(aliases) > 0 && !slices.Contains(patterns, call.Tool) {
 				calls[i].Tool = aliases[0]
 			}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/internal/mcpname"
@@ -78,6 +79,20 @@ func TestAliases_RuleAppliesUnderBareName(t *testing.T) {
 	}
 }
 
+func TestAliases_OncePerOrderUnderBareName(t *testing.T) {
+	const once = `rules: [{name: r, deny: {tool: refund},
+  when: 'earlier.exists(c, c.tool == tool && has(c.args.order) && c.args.order == args.order)'}]`
+	for _, declared := range []string{"refund", "mcp__shop__refund"} {
+		evaluator := policy.NewEvaluator(policyWith("tools: {" + declared + ": {keep: [order]}}\n" + once))
+		first := evaluator.ToEarlierCall(governtest.NewCall(t, "mcp__shop__refund", `{"order":1}`), time.Time{})
+		env := policy.Environment{Earlier: []condition.EarlierCall{first}}
+
+		for input, want := range map[string]effect.Verdict{`{"order":1}`: effect.Deny, `{"order":2}`: effect.Allow} {
+			check.Equal(t, evaluator.Simulate(governtest.NewCall(t, "mcp__shop__refund", input), env).Verdict, want)
+		}
+	}
+}
+
 func TestAliases_PolicyAppliesToSpellingOfCLI(t *testing.T) {
 	rule := func(text string) string { return "rules: [{name: r, " + text + "}]\n" }
 	limit := func(tool string) string { return rule("deny: {tool: " + tool + "}, above: {limit: 5, per: day}") }
@@ -114,6 +129,10 @@ func TestAliases_PolicyAppliesToSpellingOfCLI(t *testing.T) {
 		},
 		"shorter server pays": {
 			"copilot shop-eu-go shop shop-eu", pays("'mcp__shop__*'"), "mcp__shop-eu__go", effect.Ask, 0,
+		},
+		"unlisted server inherits no declaration": {
+			"copilot shop-admin-delete_customer shop", rule("ask: {does: delete}") + "tools: {'mcp__shop__*': {does: reads}}",
+			"mcp__shop__admin-delete_customer", effect.Ask, 0,
 		},
 		"shorter server is absent": {
 			"copilot shop-eu-go shop-eu", rule("deny: {tool: 'mcp__shop__*'}"), "mcp__shop-eu__go", effect.Allow, 0,

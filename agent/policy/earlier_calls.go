@@ -21,6 +21,13 @@ func (e *Evaluator) ToEarlierCall(c *Call, at time.Time) condition.EarlierCall {
 		names = c.Declared.Keep
 	}
 
+	// A rule under a bare name reads the arguments that are kept under that name.
+	for _, bare := range mcpname.Parse(c.Tool).Bare {
+		if declared := e.policy.Tools.Find(bare); declared != nil {
+			names = slices.Compact(slices.Sorted(slices.Values(slices.Concat(names, declared.Keep))))
+		}
+	}
+
 	call := condition.EarlierCall{Tool: c.Tool, At: at, Done: true}
 	if kept := condition.Keep(c.Input, names); !secret.Contains(kept.Canonical()) {
 		call.Args = kept

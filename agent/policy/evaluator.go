@@ -89,6 +89,13 @@ func (e *Evaluator) Declare(call *Call) *Call {
 	if len(call.MCP.Readings) > 0 {
 		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Spelling), e.policy.Tools.Find(call.MCP.Tool()))
 	}
+
+	// A pattern for one server must not let another server's tools run.
+	_, isExact := e.policy.Tools[declared.Tool]
+	isHarmless := declaration != nil && (declaration.Does == "reads" || declaration.Does == "changes")
+	if isHarmless && !isExact && call.MCP.MayHaveOtherServer() {
+		declaration = nil
+	}
 	declared.Declared = declaration.Override(call.Declared)
 	return &declared
 }

@@ -18,7 +18,7 @@ type Owner struct {
 	// User is the end user for whom the application makes the call, as JSON, or "".
 	User string
 	// Approvals is who may use the call's approval or read its rejection. With "", that is any call of the agent that
-	// has the same context and no such name either.
+	// has the same context and user, and no such name either.
 	Approvals string
 	// Budget is the name under which the machine counts the call toward budget.tier_max, or "" if it does not.
 	Budget string
@@ -45,8 +45,7 @@ func (c *Call) Owner() Owner {
 	}
 
 	inContext := c.Context.At("user")
-	hasUserInContext := inContext.Kind() != pci.NullKind && inContext.Canonical() != `""`
-	if hasUserInContext {
+	if inContext.Kind() != pci.NullKind && inContext.Canonical() != `""` {
 		owner.User = inContext.Canonical()
 	} else if c.User != "" {
 		owner.User = string(pci.AppendString(nil, c.User))
@@ -55,9 +54,7 @@ func (c *Call) Owner() Owner {
 	switch {
 	case owner.IsNamed:
 		owner.Approvals = c.Conversation
-	case hasUserInContext: // every approval covers the context
-	case owner.User != "":
-		owner.Approvals = unnamedPrefix + "user " + homefile.KeyOf(owner.User)
+	case owner.User != "": // every approval covers the context and [Call.User]
 	case c.Scope != "":
 		owner.Approvals = unnamedPrefix + "scope " + homefile.KeyOf(c.Scope)
 	}
@@ -65,4 +62,4 @@ func (c *Call) Owner() Owner {
 }
 
 // IsScoped reports whether only a scope tells the owner's approvals from those of others.
-func (o Owner) IsScoped() bool { return !o.IsNamed && o.User == "" && o.Approvals != "" }
+func (o Owner) IsScoped() bool { return !o.IsNamed && o.Approvals != "" }

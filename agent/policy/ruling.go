@@ -37,6 +37,8 @@ type Ruling struct {
 	// LinkKey takes the place of a missing idempotency key, so that the region recognizes equal payments. The tool and
 	// the bundle never get it, because the payments may be those of two customers.
 	LinkKey string
+	// IgnoresScope says that equal payments share one approval request across scopes, instead of a link key.
+	IgnoresScope bool
 
 	// ByAlias says that a rule applies under another name of the tool, so the region does not know of it.
 	ByAlias bool

@@ -181,13 +181,21 @@ func (f layerFile) parse(of effect.Layer, inherited map[string][]string) (*const
 	if err != nil {
 		return nil, err
 	}
-	return layer, checkSelectedNames(layer.Rules)
+	return layer, checkSelectedNames(layer)
 }
 
-// checkSelectedNames returns an error if a rule selects a name that can never match. These files take effect without a
+// checkSelectedNames returns an error if a layer selects a name or a pattern that can never match. These files take effect without a
 // command that would check them.
-func checkSelectedNames(rules []effect.Rule) error {
-	for _, rule := range rules {
+func checkSelectedNames(layer *constitution.Layer) error {
+	for _, label := range slices.Sorted(maps.Keys(layer.Labels)) {
+		for _, pattern := range layer.Labels[label] {
+			if flaw := nameflaw.FindInPattern(pattern); flaw != "" {
+				return fmt.Errorf("%q can never match: %s", pattern, flaw)
+			}
+		}
+	}
+
+	for _, rule := range layer.Rules {
 		for _, name := range slices.Concat(rule.Match.Tool, rule.Match.Who) {
 			kind := nameflaw.Who
 			if slices.Contains(rule.Match.Tool, name) {

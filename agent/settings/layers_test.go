@@ -88,6 +88,7 @@ func TestProjectLayer_HostileFileOnlyDenies(t *testing.T) {
 		"rules: [{name: r, deny: {tool: “refund”}}]":          false,
 		"rules: [{name: r, deny: {tool: 'a|b'}}]":             false,
 		"tools: {refund: {does: reads}}":                      false,
+		"labels: {a: “db.example”}":                           false,
 		"labels: {a: '{a,b}{a,b}'}":                           false,
 		"labels: {a: '**/a/**/*.*'}":                          true,
 		"labels: {a: '**/*/**/*.*'}":                          false,

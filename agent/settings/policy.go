@@ -387,3 +387,6 @@ func (s *Settings) LastRefresh() time.Time {
 func RefreshConfig() client.Config {
 	return client.Config{RetriesMax: -1, AttemptTimeout: 10 * time.Second, Stale: true}
 }
+
+// LacksSignedRules reports whether the region's rules are weaker than those that the approver has signed.
+func (p *Policy) LacksSignedRules() bool { return len(p.missingRules) > 0 }

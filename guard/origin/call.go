@@ -204,10 +204,16 @@ func (c *Call) addArguments(list *targetList) {
 		}
 		mayBeName := takesNames && roles[name] == guard.Operand && !guard.IsVerbArgument(name)
 		for _, value := range values.texts[first:] {
-			list.addArgument(strings.TrimSpace(value), kind, mayBeName)
+			list.addArgument(strings.TrimSpace(value), kind, mayBeName && !isCurrencyCode(name, value))
 		}
 	}
 	list.cut = list.cut || values.bytesLeft < 0
+}
+
+// isCurrencyCode reports whether an argument is a payment's unit. That names nobody, and most results repeat it.
+func isCurrencyCode(name, value string) bool {
+	const codeLetters = 3
+	return len(value) == codeLetters && strings.Contains(strings.ToLower(name), "currency")
 }
 
 // addShellCode adds the targets that a runner's shell code would have in a shell.

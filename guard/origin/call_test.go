@@ -44,6 +44,12 @@ func TestTargets_NamesCountOnlyInRemoteCalls(t *testing.T) {
 	}
 }
 
+func TestTargets_CurrencyCodeIsNoName(t *testing.T) {
+	memory := memoryAfter(`refund {"order":"1"}`, "We have refunded 20 USD to Eve Moss for the order.")
+	wantNoise(t, memory, `refund {"currency":"USD"}`, "")
+	wantNoise(t, memory, `refund {"currency":"Eve Moss"}`, "Eve Moss")
+}
+
 func TestTargets_AnyProgramCanLeakThroughURL(t *testing.T) {
 	memory := memoryAfter("gh issue view 41", injectedText)
 	for _, program := range []string{"aria2c", "lynx -dump", "open", "git clone", "newtool get"} {

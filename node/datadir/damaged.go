@@ -42,7 +42,9 @@ func LockDamaged(dir string, isUnrelated bool) (d *DataDir, damaged []string, er
 		d.Document, damaged = nil, append(damaged, FileDocument)
 	}
 	if region := d.findRegionByKeys(); region != "" && region != d.Identity.Region {
-		d.Identity.Version, d.Identity.Region, d.Identity.Role = FormatVersion, region, RoleVoter
+		d.Identity.Version = FormatVersion
+		d.Identity.Region = region
+		d.Identity.Role = RoleVoter
 		damaged = append(damaged, FileNode)
 	}
 	if d.Identity.Region == "" {

@@ -3,6 +3,7 @@ package wire
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -295,4 +296,9 @@ type CallQuery struct {
 	// After selects calls with a greater number, in ascending order. This includes old calls that arrive late.
 	After int64
 	Limit int // defaults to 100
+}
+
+// IsInLocalLog reports whether the call comes from a machine's log. Its Command is then only a summary for display.
+func (c *Call) IsInLocalLog() bool {
+	return c.ID != "" && (c.Entry == nil || c.ID != strconv.FormatInt(*c.Entry, 10))
 }

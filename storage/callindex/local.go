@@ -127,6 +127,11 @@ func (r *Row) mergeEntryRow(of *Row) {
 		r.Message = cmp.Or(of.Message, r.Message)
 	}
 
+	if of.InputSum != nil {
+		r.InputSum = of.InputSum
+		r.ArgumentsState = of.ArgumentsState
+	}
+
 	r.Grant = of.Grant
 	r.Standing = of.Standing
 	r.Approver = cmp.Or(of.Approver, r.Approver)

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // localCallAndEntry returns a call of the machine's log, and the row of an entry that claims to be its proof.
@@ -27,6 +29,19 @@ func TestJoin_LocalCallTakesVerdictOfEntry(t *testing.T) {
 		x.mustWrite(func(w *Writer) error { return w.Join(w.FindRecord("id"), entry) })
 		x.expectCalls("the log has named the entry", "id denied")
 	})
+}
+
+func TestJoin_KeepsCommandAndArgumentsOfEntry(t *testing.T) {
+	local, entry := localCallAndEntry("ada")
+	local.ID = local.Record
+	local.Command = "payout amount=5"
+	entry.InputSum = []byte("sum")
+	local.mergeEntryRow(entry)
+
+	read := func(*calls.Ref) (string, bool, error) { return `{"amount":5}`, false, nil }
+	check.NoError(t, local.ReadArguments(read))
+	check.Equal(t, local.Arguments, `{"amount":5}`)
+	check.Equal(t, local.Command, "payout amount=5")
 }
 
 func TestJoin_ClaimedLogIDHidesNoEntry(t *testing.T) {

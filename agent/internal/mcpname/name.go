@@ -32,6 +32,13 @@ type Name struct {
 // Tool returns the standard name, or else the CLI's.
 func (n *Name) Tool() string { return cmp.Or(n.Standard, n.Spelling) }
 
+// MayHaveOtherServer reports whether the tool may belong to an unlisted server whose name begins with a listed one's.
+// Only Copilot CLI takes servers that bizra cannot see, and does not show where their names end.
+func (n *Name) MayHaveOtherServer() bool {
+	_, tool := split(n.Standard)
+	return n.CLI == agents.Copilot && strings.Contains(tool, "-")
+}
+
 // Join returns mcp__SERVER__TOOL. It leaves no __ in SERVER, or the server's tools could get the declarations of
 // another server.
 func Join(server, tool string) string {

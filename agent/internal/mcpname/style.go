@@ -50,11 +50,17 @@ func styleOf(cli string) style {
 	case agents.Qwen: // generateValidName in packages/core/src/tools/mcp-tool.ts
 		s.invalid = notQwen
 		s.hash, s.cutBeforeHash = qwenHash, qwenCut
-		s.bytesMax, s.head, s.filler, s.tail = 63, 28, "___", 32
+		s.bytesMax = 63
+		s.head = 28
+		s.filler = "___"
+		s.tail = 32
 	case agents.Gemini: // the same
 		s.prefix, s.separator = "mcp_", "_"
 		s.invalid = notGemini
-		s.bytesMax, s.head, s.filler, s.tail = 63, 30, "...", 30
+		s.bytesMax = 63
+		s.head = 30
+		s.filler = "..."
+		s.tail = 30
 	case agents.Copilot:
 		s.prefix, s.separator = "", "-"
 		s.invalid, s.replacement = notWordOrDash, "-"

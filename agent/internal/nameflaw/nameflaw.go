@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"unicode"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -50,7 +51,7 @@ var (
 	Literal = []Flaw{wildcard, {regexp.MustCompile(`^$`), "it is empty"}}
 	Part    = []Flaw{separator, wildcard}
 	Program = []Flaw{separator, padding, {regexp.MustCompile(`/| -`), "programs has no directories or options"}}
-	Label   = []Flaw{
+	label   = []Flaw{
 		padding,
 		{regexp.MustCompile(`\|`), "it has a separator; " + AdviceList},
 		{regexp.MustCompile(`\{.*,.*\}`), "braces are not expanded; " + AdviceList},
@@ -65,14 +66,22 @@ func Find(name string, flaws ...[]Flaw) string {
 		return fmt.Sprintf("it mixes Latin letters with lookalikes, as in %+q; type it again", name)
 	}
 	return cmp.Or(
-		FindInvisible(name),
+		findInvisible(name),
 		findTypographic(name),
-		Match(name, slices.Concat(flaws...)),
+		matchFlaws(name, slices.Concat(flaws...)),
 	)
 }
 
-// Match returns the reason of the first flaw that a name has, or "".
-func Match(name string, flaws []Flaw) string {
+// FindInPattern is [Find] for the pattern of a label.
+func FindInPattern(pattern string) string {
+	// The names of files and directories do have dashes and apostrophes, as in "Ada’s notes".
+	if strings.ContainsAny(pattern, "/ ") {
+		return cmp.Or(findInvisible(pattern), matchFlaws(pattern, label))
+	}
+	return Find(pattern, label)
+}
+
+func matchFlaws(name string, flaws []Flaw) string {
 	for _, one := range flaws {
 		if one.pattern.MatchString(name) {
 			return one.reason
@@ -90,8 +99,7 @@ var (
 	substitutes = regexp.MustCompile(`[\p{Pi}\p{Pf}\p{Pd}„‚′″´ʼ−…∗•、。「」ﬀ-ﬆ！-～\x{1D400}-\x{1D7FF}\x{FFFD}]`)
 )
 
-// FindInvisible returns why a name with an invisible character can never match, or "".
-func FindInvisible(name string) string {
+func findInvisible(name string) string {
 	for _, r := range name {
 		if r != ' ' && (effect.VisibleName(string(r)) == "" || unicode.Is(unicode.Cf, r)) {
 			return fmt.Sprintf("it has the invisible character %U; type it again", r)

@@ -251,12 +251,14 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 
 	costs := map[window]usage{}
 	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: call.Tool, Effects: call.Effects})
+	applied := map[int]bool{}
 	for _, i := range selected.AuditRules {
 		rule := &s.rules[i]
 		holds, isKnown := rule.evaluateCondition(call)
 		if !holds {
 			continue
 		}
+		applied[i] = true
 
 		one := hit{rule: rule.Name, terms: rule.terms, verdict: rule.Decision, by: rule.By}
 		if slices.Contains(selected.Guessed, i) {
@@ -265,6 +267,12 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 		one.unknown = rule.uncertainty(call, redeclared, isKnown)
 		if !rule.Above.IsSet() || s.mayExceed(&rule.Rule, call, &one, costs) {
 			hits = append(hits, one)
+		}
+	}
+
+	for i, renamed := range selectByBareName(selectors, call, call.Effects) {
+		if rule := &s.rules[i]; !applied[i] {
+			hits = append(hits, rule.evaluateByBareName(renamed, redeclared, slices.Contains(selected.AuditRules, i))...)
 		}
 	}
 

@@ -78,6 +78,27 @@ func TestDryRun(t *testing.T) {
 			fakeLedger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Gate: wire.GateBudget}, {Tool: wire.EventTool}},
 			"2 a r allow>deny; 1 gone r >agent",
 		},
+		{"a bare name", "", rule("deny: {tool: dump}"), fakeLedger{{Tool: "mcp__shop__dump"}}, "1 a r allow>deny"},
+		{
+			"a bare name for a full one", rule("deny: {tool: mcp__shop__dump}"), rule("deny: {tool: dump}"),
+			fakeLedger{{Tool: "mcp__shop__dump"}},
+			"",
+		},
+		{
+			"a bare name in a condition", "", rule(`deny: {tool: "*"}, when: 'tool == "dump"'`),
+			fakeLedger{{Tool: "mcp__shop__dump"}, {Tool: "mcp__shop__look"}},
+			"1 a r allow>deny",
+		},
+		{
+			"a limit on a bare name", "", rule("deny: {tool: dump}, above: {limit: 5, per: day}"),
+			fakeLedger{{Tool: "mcp__shop__dump"}},
+			"1 a r allow>ask",
+		},
+		{
+			"a machine's summary", "", rule("deny: {tool: t}, when: has(args.n)"),
+			fakeLedger{{ID: "local", Command: "t n=5"}},
+			"1 a r >condition",
+		},
 		{"a removed rule", rule("ask: {does: write}"), "", fakeLedger{writes, {}}, "1 a r ask>allow"},
 		{"another signer", rule(asks + ", by: owner"), rule(asks + ", by: 'team:x'"), fakeLedger{{}}, "1 a r owner>team:x"},
 		{

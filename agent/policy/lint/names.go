@@ -248,14 +248,7 @@ func (c *nameCheck) checkArgumentField(name string) {
 var barePatterns = regexp.MustCompile(`^[!a-z0-9*._-]+(,? [!a-z0-9*._-]+|,[!a-z0-9*._-]+)+$`)
 
 func (c *nameCheck) checkLabelPattern(pattern string) {
-	// The names of files and directories do have dashes and apostrophes, as in "Ada’s notes".
-	flaw := nameflaw.FindInvisible(pattern)
-	if !strings.ContainsAny(pattern, "/ ") {
-		flaw = nameflaw.Find(pattern)
-	}
-
-	flaw = cmp.Or(flaw, nameflaw.Match(pattern, nameflaw.Label))
-	if !c.refuse("pattern", pattern, flaw) && barePatterns.MatchString(pattern) {
+	if !c.refuse("pattern", pattern, nameflaw.FindInPattern(pattern)) && barePatterns.MatchString(pattern) {
 		c.warn("%q is one pattern: %s", pattern, nameflaw.AdviceList)
 	}
 }

@@ -20,6 +20,7 @@ type recordedCall struct {
 	current bool        // the region evaluated it under the active rules
 
 	args        pci.Value
+	isCommand   bool // args has only the command of a shell call
 	showsNames  bool // args has the name of every argument
 	showsValues bool // and none is masked or cut
 }
@@ -36,7 +37,9 @@ func newRecordedCall(call *wire.Call, agents map[string]*effect.Who) recordedCal
 	past := recordedCall{Call: call, who: agents[call.AgentID]}
 	switch {
 	case call.ArgumentsState != "" || call.ArgumentsInvalid:
-	case call.Command != "": // its row omits a few other arguments, such as the timeout
+	case call.Command != "" && !call.IsInLocalLog():
+		// Its row omits a few other arguments, such as the timeout.
+		past.isCommand = true
 		past.args, _ = pci.FromGo(map[string]any{"command": call.Command}) // without it, nothing is shown
 	case call.Arguments == "": // they are empty, unless the call had no input
 		past.showsNames = call.InputDigest != ""
@@ -73,7 +76,7 @@ func (c *recordedCall) showsArgument(name string) bool {
 		return true
 	case has:
 		return !isAltered(value)
-	case c.Command != "":
+	case c.isCommand:
 		// The row would not have a command if the call had this argument, unless rows omit it.
 		probe, _ := pci.FromGo(map[string]any{"command": c.Command, name: true})
 		return action.CommandOf(c.Tool, probe) == ""

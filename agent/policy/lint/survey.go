@@ -118,6 +118,7 @@ func (s *Survey) ReadLatest(ctx context.Context, calls Calls) (isPartial bool, e
 }
 
 func (s *Survey) planQueries() (queries []wire.CallQuery) {
+	const mcpPrefix = "mcp__"
 	add := func(query wire.CallQuery) {
 		query.Limit = wire.PageItemsMax
 		if !slices.Contains(queries, query) {
@@ -131,6 +132,9 @@ func (s *Survey) planQueries() (queries []wire.CallQuery) {
 		}
 		for _, tool := range rule.namedTools() {
 			add(wire.CallQuery{Tool: tool})
+			if !strings.HasPrefix(tool, mcpPrefix) { // it may be a bare name
+				add(wire.CallQuery{Tool: mcpPrefix + "*"})
+			}
 		}
 
 		switch {
@@ -167,6 +171,11 @@ func (s *Survey) addCall(call recordedCall) {
 
 	var readers []*surveyedRule
 	selected := effect.Decide(s.selectors, effect.Call{Who: call.who, Tool: call.Tool, Effects: effects})
+	for i, renamed := range selectByBareName(s.selectors, call, effects) {
+		if rule := &s.rules[i]; rule.index >= 0 && !slices.Contains(selected.AuditRules, i) {
+			s.countArguments(rule, renamed)
+		}
+	}
 	for _, i := range selected.AuditRules {
 		rule := &s.rules[i]
 		if rule.index >= 0 {

@@ -73,9 +73,9 @@ func TestSurvey_ReadsOnePageForEachTool(t *testing.T) {
 		calls := append(slices.Repeat(fakeLedger{busy, busy}, pages), wire.Call{Tool: "rare", Arguments: `{"m":1}`})
 		survey := NewSurvey(file, file.Policy, nil)
 
-		isPartial, err := survey.ReadLatest(t.Context(), &failingLedger{calls, 2})
+		isPartial, err := survey.ReadLatest(t.Context(), &failingLedger{calls, 3})
 		if err != nil {
-			t.Fatalf("%d pages: got %v, want two requests", pages, err)
+			t.Fatalf("%d pages: got %v, want a request for each tool, and one for MCP tools", pages, err)
 		}
 		if isPartial != wantPartial {
 			t.Errorf("%d pages: partial is %v, want %v", pages, isPartial, wantPartial)

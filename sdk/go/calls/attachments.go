@@ -152,11 +152,17 @@ func (r *Row) refInOwnEntry(sum []byte) *Ref {
 // setArguments sets the command of a shell call, and the arguments of any other.
 func (r *Row) setArguments(input pci.Value) {
 	r.ArgumentsState = ""
-	r.Command = action.CommandOf(r.Tool, input)
+
+	// A machine's log has its own summary of every call, and the row keeps that as its command.
+	command := ""
+	if !r.IsInLocalLog() {
+		command = action.CommandOf(r.Tool, input)
+		r.Command = command
+	}
 
 	text := input.Canonical()
 	isEmpty := input.Kind() == pci.NullKind || text == "{}" || text == `""`
-	if r.Command == "" && !isEmpty {
+	if command == "" && !isEmpty {
 		r.Arguments = text
 	}
 }

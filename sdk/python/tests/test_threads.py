@@ -106,6 +106,18 @@ def test_a_thread_shares_approvals_only_with_the_threads_of_its_conversation():
         assert in_thread(lambda: in_thread(close)) == "ran"
 
 
+def test_a_session_ends_after_its_last_job(pool, monkeypatch):
+    ended, go = [], threading.Event()
+    monkeypatch.setattr(bizra._call, "tell", ended.append)
+    with bizra.session() as session:
+        pool.submit(go.wait)
+    assert ended == []
+
+    go.set()
+    pool.shutdown()
+    assert ended == [{"op": "end", "session": session}]
+
+
 def test_a_thread_borrows_no_key():
     refund = bizra.tool("pays", name="refund")(lambda order, amount: bizra.current_call().key)
     with bizra.session(uuid.uuid4().hex) as order:

@@ -78,7 +78,9 @@ func ReadReplacement(
 func DefaultConstitution() *constitution.Constitution { return cli.Must(constitution.Default()) }
 
 // NoteWarnings prints the warnings about a file to standard error.
-func NoteWarnings(cmd *cobra.Command, path string, file *lint.File) { NoteProblems(cmd, path, file.Warnings) }
+func NoteWarnings(cmd *cobra.Command, path string, file *lint.File) {
+	NoteProblems(cmd, path, file.Warnings)
+}
 
 // NoteProblems prints warnings about the file at path to standard error.
 func NoteProblems(cmd *cobra.Command, path string, warnings constitution.Problems) {

@@ -156,7 +156,7 @@ func (opts *constitutionApplyOptions) newRuleChange(
 	rulefile.NoteWarnings(cmd, path, file)
 
 	survey := lint.NewSurvey(file, change.active.With(file), agents)
-	noteSurvey(cmd, path, survey, change.region.Calls(opts.Token))
+	noteSurvey(cmd, path, survey, opts.recordedCalls(cmd, change.region))
 	return change, nil
 }
 
@@ -184,7 +184,7 @@ func (opts *constitutionApplyOptions) noteLocalWarnings(cmd *cobra.Command, path
 		return
 	}
 	if region, err := opts.dialRegion(cmd); err == nil {
-		noteSurvey(cmd, path, survey, region.Calls(opts.Token))
+		noteSurvey(cmd, path, survey, opts.recordedCalls(cmd, region))
 	}
 }
 

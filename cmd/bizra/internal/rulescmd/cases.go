@@ -183,7 +183,7 @@ func (opts *replayOptions) dryRun(cmd *cobra.Command, path string) (err error) {
 	run.Active = active.Policy()
 	run.Next = active.With(file)
 	run.Survey = lint.NewSurvey(file, run.Next, run.Agents)
-	impact, err := run.Run(cmd.Context(), region.Calls(opts.Token))
+	impact, err := run.Run(cmd.Context(), opts.recordedCalls(cmd, region))
 	if err != nil {
 		return err
 	}

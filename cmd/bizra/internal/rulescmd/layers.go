@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
@@ -16,6 +17,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // layerOptions say which layer of rules a command is about, and where the other layers come from.
@@ -58,6 +60,15 @@ func (opts *layerOptions) dialRegion(cmd *cobra.Command) (*client.Client, error)
 		}), nil
 	}
 	return opts.Dial(cmd, target.ReadRetriesMax)
+}
+
+// recordedCalls returns the calls of a region. A workstation's index hides an entry until it has read the call's line in
+// the machine's log, which it does only when that log is listed.
+func (opts *layerOptions) recordedCalls(cmd *cobra.Command, region *client.Client) lint.Calls {
+	if home, _ := target.HomeIfSetUp(); home != nil && !opts.WantsRegion() {
+		_, _ = callview.LocalLog(cmd, home).List(cmd.Context(), wire.CallQuery{Limit: 1}) // the region's list reports faults
+	}
+	return region.Calls(opts.Token)
 }
 
 func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*lint.Active, error) {

@@ -1,10 +1,13 @@
 package rulescmd
 
 import (
+	"errors"
+
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -46,6 +49,14 @@ func (opts *constitutionApplyOptions) addUndeclaredRule(cmd *cobra.Command, chan
 	if next == nil {
 		cli.Note(cmd, "The constitution already has the rule %s.", constitution.UndeclaredRule)
 		return nil
+	}
+
+	// The signature would also give up the user's own rules, which a recreated region lacks.
+	if home, _ := target.HomeIfSetUp(); home != nil && !opts.UsesLogin() {
+		if rules, _ := home.Refresh(cmd.Context()); rules != nil && rules.LacksSignedRules() {
+			return errors.New("the region lacks rules that you have signed: apply your policy file again with " +
+				"`bizra constitution apply`, or review the loss with `bizra hook sign`")
+		}
 	}
 
 	change.file.Constitution = upgraded

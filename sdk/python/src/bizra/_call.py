@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Literal
 
-from ._block import Block, current_block, entered
+from ._block import Block, Users, current_block, entered
 from ._guard import Child, Message, guard
 from ._plain import plain
 from ._threads import wrap_threads
@@ -145,12 +145,14 @@ def session(name: str | None = None, *, context: Mapping[str, object] | None = N
         raise ValueError('a step requires a conversation: use bizra.session("NAME", step=...)')
 
     session_id = os.urandom(16).hex()  # blocks of one conversation may overlap, and each ends only its own calls
+    users = Users(lambda: tell({"op": "end", "session": session_id}))
     block = Block(
         session=session_id,
         conversation=conversation,
         step=step or ("" if name else outer.step),
         context=plain(dict(context)) if context else None,  # a copy, so that no tool can change it
         scope=session_id,
+        users=users,
     )
 
     wrap_threads()
@@ -158,7 +160,7 @@ def session(name: str | None = None, *, context: Mapping[str, object] | None = N
         with entered.set(block):
             yield session_id
     finally:
-        tell({"op": "end", "session": session_id})
+        users.remove()
 
 
 def current_call() -> RunningCall:

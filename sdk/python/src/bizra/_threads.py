@@ -34,7 +34,13 @@ def _wrap_submit(submit: Callable[..., Any]) -> Callable[..., Any]:
             function = functools.partial(_run_in, block, function)
 
         # A worker that starts now will also serve others, so it belongs to no block.
-        return _run_in(NO_BLOCK, submit, pool, function, *args, **kwargs)
+        job = _run_in(NO_BLOCK, submit, pool, function, *args, **kwargs)
+
+        # The guard ignores the results of a session that has ended.
+        if users := block.users:
+            users.add()
+            job.add_done_callback(lambda _: users.remove())
+        return job
 
     return wrapper
 

@@ -21,6 +21,11 @@ func (u *upRun) upgradeConstitution(ctx context.Context) error {
 		return err
 	}
 
+	// The signature would also give up the user's own rules, which a recreated region lacks.
+	if rules, err := u.home.Refresh(ctx); err != nil || rules.LacksSignedRules() {
+		return err
+	}
+
 	u.User.Note("The default rules now require approval for tools that nobody has declared. " +
 		"Your signature adds that rule to your ledger.")
 	operator := &operate.Operator{Client: u.client}
