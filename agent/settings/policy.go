@@ -388,5 +388,9 @@ func RefreshConfig() client.Config {
 	return client.Config{RetriesMax: -1, AttemptTimeout: 10 * time.Second, Stale: true}
 }
 
-// LacksSignedRules reports whether the region's rules are weaker than those that the approver has signed.
-func (p *Policy) LacksSignedRules() bool { return len(p.missingRules) > 0 }
+// LacksSignedRules reports whether the region's rules, as last fetched, are weaker than those that the approver has
+// signed.
+func (s *Settings) LacksSignedRules() bool {
+	policy, _ := s.PolicyOrDefault() // the default is compared too
+	return len(policy.missingRules) > 0
+}

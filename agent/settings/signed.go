@@ -263,7 +263,7 @@ func (s *Settings) applySignature() {
 	if len(s.changedSettings()) > 0 {
 		s.Config = s.signed.strictestConfig(s.Config)
 	} else if s.Config.Mode == Observe {
-		if policy, _ := s.PolicyOrDefault(); len(policy.missingRules) > 0 {
+		if s.LacksSignedRules() {
 			s.Config.Mode = Enforce
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -68,6 +70,27 @@ func TestWorkstation_GetsUndeclaredRule(t *testing.T) {
 	var response struct{ Decision, Rule string }
 	check.NoError(t, json.Unmarshal(ada.runProgram(begin+"\n", "bizra-guard"), &response))
 	check.Equal(t, response.Decision+" "+response.Rule, "wait "+constitution.UndeclaredRule)
+}
+
+func TestWorkstation_UpgradeKeepsSignedRulesThatRegionLacks(t *testing.T) {
+	m := newMachine(t)
+	if m == nil {
+		return
+	}
+
+	ada := m.newUser(corpus.Home(t, "workstation.tar.gz"))
+	home := check.Must(homedir.Open(filepath.Join(ada.home, ".bizra")))
+	defer home.Close()
+	passphrase := func() ([]byte, error) { return []byte(corpus.Passphrase), nil }
+	approver := check.Must(keyfile.OpenProtected(home.ApproverPath(), passphrase))
+	check.NoError(t, home.SignLayer(approver, settings.PolicyOf(check.Must(constitution.Parse([]byte(ownPolicy)))),
+		effect.FederationLayer))
+	ada.up()
+
+	out, err := ada.command(t.Context(), "bizra", "constitution", "upgrade").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "lacks rules that you have signed") {
+		t.Errorf("the upgrade says %q (%v), want that it refuses", out, err)
+	}
 }
 
 func TestTeam_ReportsOutdatedPolicyUntilUpgrade(t *testing.T) {

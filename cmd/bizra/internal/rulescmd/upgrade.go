@@ -53,7 +53,8 @@ func (opts *constitutionApplyOptions) addUndeclaredRule(cmd *cobra.Command, chan
 
 	// The signature would also give up the user's own rules, which a recreated region lacks.
 	if home, _ := target.HomeIfSetUp(); home != nil && !opts.UsesLogin() {
-		if rules, _ := home.Refresh(cmd.Context()); rules != nil && rules.LacksSignedRules() {
+		_, _ = home.Refresh(cmd.Context()) // the home may belong to another region, which may be down
+		if home.LacksSignedRules() {
 			return errors.New("the region lacks rules that you have signed: apply your policy file again with " +
 				"`bizra constitution apply`, or review the loss with `bizra hook sign`")
 		}

@@ -22,7 +22,7 @@ func (u *upRun) upgradeConstitution(ctx context.Context) error {
 	}
 
 	// The signature would also give up the user's own rules, which a recreated region lacks.
-	if rules, err := u.home.Refresh(ctx); err != nil || rules.LacksSignedRules() {
+	if _, err := u.home.Refresh(ctx); err != nil || u.home.LacksSignedRules() {
 		return err
 	}
 
