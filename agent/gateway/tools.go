@@ -79,10 +79,10 @@ const argumentsBytesMax = 2 << 20
 
 // newEvaluator returns the evaluator of a response's tool calls. It cannot ask a person, so such a call is denied until
 // it has a signed approval.
-func (g *gateway) newEvaluator(x *exchange) dialect.Evaluator {
+func (g *gateway) newEvaluator(ex *exchange) dialect.Evaluator {
 	return func(calls []dialect.ToolCall) []string {
-		x.reporting.Wait()                          // a new call may have the id of an earlier one
-		ctx := context.WithoutCancel(x.r.Context()) // a client that hangs up must not keep a call out of the record
+		ex.reporting.Wait()                          // a new call may have the id of an earlier one
+		ctx := context.WithoutCancel(ex.r.Context()) // a client that hangs up must not keep a call out of the record
 		denials := make([]string, len(calls))
 		size := 0
 		for i, made := range calls {
@@ -94,19 +94,19 @@ func (g *gateway) newEvaluator(x *exchange) dialect.Evaluator {
 				continue
 			}
 
-			if err := x.learn(); err != nil {
+			if err := ex.learn(); err != nil {
 				denials[i] = "bizra failed to record where the content of this " +
 					"request came from: " + record.ExplainFault(err)
 				continue
 			}
 
-			c := x.toolCall(made.ID)
+			c := ex.toolCall(made.ID)
 			input, err := policy.ParseInput(made.Arguments)
-			c.User = x.endUser()
+			c.User = ex.endUser()
 			c.MCP = agentcli.ReadToolName(c.Agent, made.Name, c.Dir)
 			c.Tool = c.MCP.Tool()
 			c.Input = input
-			g.ignoreEchoes(x, &c)
+			g.ignoreEchoes(ex, &c)
 			if err != nil {
 				denials[i] = "bizra failed to parse the arguments of this call: " + err.Error()
 			} else if d := g.governor.Before(ctx, &c); d.Verdict != effect.Allow {

@@ -117,8 +117,8 @@ func (p *Pending) forgetPayment(tx *store.Tx) {
 	}
 }
 
-// prepareRepeatRequest precedes the request of a held repeat. It remembers the equal payments for as long as the request
-// can wait, or else a retry would run after an hour although an approver has rejected it.
+// prepareRepeatRequest precedes the request of a held repeat. It remembers the equal payments for as long as the
+// request can wait, or else a retry would run after an hour although an approver has rejected it.
 func (r *Recorder) prepareRepeatRequest(tx *store.Tx, att *Attempt) error {
 	if att.Ruling.KeylessRepeat == nil || att.Awaits == nil {
 		return nil

@@ -184,8 +184,8 @@ func (f layerFile) parse(of effect.Layer, inherited map[string][]string) (*const
 	return layer, checkSelectedNames(layer)
 }
 
-// checkSelectedNames returns an error if a layer selects a name or a pattern that can never match. These files take effect without a
-// command that would check them.
+// checkSelectedNames returns an error if a layer selects a name or a pattern that can never match. These files
+// take effect without a command that would check them.
 func checkSelectedNames(layer *constitution.Layer) error {
 	for _, label := range slices.Sorted(maps.Keys(layer.Labels)) {
 		for _, pattern := range layer.Labels[label] {

@@ -90,7 +90,8 @@ func CheckNoOtherHome() error {
 		switch filepath.Ext(path) {
 		case markerExtension:
 			home, _ := homefile.ReadBounded(path) // the marker counts even if it cannot be read
-			return fmt.Errorf("%s indicates that bizra was set up in another directory, %s", path, bytes.TrimSpace(home))
+			return fmt.Errorf("%s indicates that bizra was set up in another directory, %s",
+				path, bytes.TrimSpace(home))
 		case ".json":
 			return fmt.Errorf("%s indicates that bizra was set up in another directory", path)
 		}

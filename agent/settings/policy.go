@@ -324,6 +324,8 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 
 // undeclaredFloor has the rule that the default constitution has gained since 0.1.0. Whoever never applied a policy
 // follows the default, but their region changes only with an operator's key, which a workstation may not even have.
+//
+//nolint:gochecknoglobals // computed once, and never changed
 var undeclaredFloor = sync.OnceValue(func() *Policy {
 	floor := DefaultPolicy()
 	isOlder := func(rule effect.Rule) bool { return rule.Name != constitution.UndeclaredRule }

@@ -6,14 +6,15 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
-	"path"
+	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 )
+
+var yamlExtension = regexp.MustCompile(`\.[yY][aA]?[mM][lL]$`)
 
 // CasesMax is the maximum number of test cases in a directory.
 const CasesMax = 20_000
@@ -51,9 +52,7 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 			return err
 		}
 
-		ext := path.Ext(name)
-		isYAML := strings.EqualFold(ext, ".yaml") || strings.EqualFold(ext, ".yml")
-		if entry.IsDir() || !isYAML {
+		if entry.IsDir() || !yamlExtension.MatchString(name) {
 			return nil
 		}
 

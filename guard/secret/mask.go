@@ -13,10 +13,10 @@ import (
 // Masking hides more than [Find] finds: everything in a place for a credential, even a password in plain words. A false
 // alarm is harmless in a log, but not when it denies a call, so only Mask and MaskValue use these forms.
 
-const (
-	hidden     = "…"
-	HiddenText = "(hidden: too many credentials to mask)" // replaces a whole text; see [Mask]
-)
+const hidden = "…"
+
+// HiddenText replaces a whole text; see [Mask].
+const HiddenText = "(hidden: too many credentials to mask)"
 
 // span is a part of a text to hide. Its first keep characters stay visible.
 type span struct{ start, end, keep int }

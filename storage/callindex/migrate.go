@@ -51,8 +51,8 @@ func readVersion(ctx context.Context, conn sqlindex.Conn) (version int, err erro
 }
 
 // migrate converts a file of an earlier version in place, and connects to it. A rebuild would send every call to the
-// receiver of [Index.TrackUnsent] again. If the file's version is unknown or above latest, [needsRebuild] is true for the
-// error.
+// receiver of [Index.TrackUnsent] again. If the file's version is unknown or above latest, [needsRebuild] is true for
+// the error.
 func (x *Index) migrate(ctx context.Context, latest int) error {
 	x.disconnect()
 	unchecked, err := sqlindex.OpenUnchecked(x.path, busyTimeout)

@@ -24,6 +24,8 @@ const serveCommand = "serve-mcp"
 const longTool = "list_every_customer_with_an_open_invoice_in_any_of_the_warehouses"
 
 // shopTools are the server's tools. The rules deny all but the first.
+//
+//nolint:gochecknoglobals // constant
 var shopTools = []string{"list_items", "get_customer", "get.all-orders", longTool}
 
 const shopRules = `rules:

@@ -76,7 +76,8 @@ func WriteDefaultRulesWithout(t *testing.T, h *Home, name string) {
 	t.Helper()
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
-	policy.Rules = slices.DeleteFunc(slices.Clone(policy.Rules), func(rule effect.Rule) bool { return rule.Name == name })
+	hasName := func(rule effect.Rule) bool { return rule.Name == name }
+	policy.Rules = slices.DeleteFunc(slices.Clone(policy.Rules), hasName)
 	noError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), policy, false))
 }
 

@@ -69,40 +69,40 @@ func Parse(tool string) Name { return Read("", tool, func() []string { return ni
 // Read interprets a CLI's name of a tool. listServers returns the MCP servers in the CLI's settings, which may lack
 // some. It is called only if the tool may be an MCP tool.
 func Read(cli, spelling string, listServers func() []string) Name {
-	n := Name{CLI: cli, Spelling: spelling}
-	s := styleOf(cli)
-	rest, hasPrefix := strings.CutPrefix(s.markGap(spelling), s.prefix)
+	name := Name{CLI: cli, Spelling: spelling}
+	style := styleOf(cli)
+	rest, hasPrefix := strings.CutPrefix(style.markGap(spelling), style.prefix)
 	hasGap := strings.Contains(rest, gap)
-	hasSeparator := strings.Contains(strings.TrimPrefix(spelling, s.prefix), s.separator)
-	if !hasPrefix || slices.Contains(s.own, spelling) || (!hasGap && !hasSeparator) {
-		return n
+	hasSeparator := strings.Contains(strings.TrimPrefix(spelling, style.prefix), style.separator)
+	if !hasPrefix || slices.Contains(style.own, spelling) || (!hasGap && !hasSeparator) {
+		return name
 	}
 
 	listed := slices.Sorted(slices.Values(listServers()))
 	servers := map[string]string{} // by the CLI's spelling
 	for _, server := range listed {
-		servers[s.escape(server)] = server
+		servers[style.escape(server)] = server
 	}
-	isKnown := n.addSplits(&s, rest, servers)
-	n.Standard = s.findStandard(spelling, servers)
+	isKnown := name.addSplits(&style, rest, servers)
+	name.Standard = style.findStandard(spelling, servers)
 
 	// The gap may hide the end of the server's name, and so the beginning of the tool's.
 	head, tail, _ := strings.Cut(rest, gap)
-	isCut := func(server string) bool { return strings.HasPrefix(s.escape(server)+s.separator, head) }
+	isCut := func(server string) bool { return strings.HasPrefix(style.escape(server)+style.separator, head) }
 	if hasGap && (!isKnown || slices.ContainsFunc(listed, isCut)) {
-		n.Readings = append(n.Readings, prefix+rest)
-		if s.separator != separator || !strings.Contains(rest, separator) {
-			n.Bare = append(n.Bare, gap+strings.TrimPrefix(tail, "_"))
+		name.Readings = append(name.Readings, prefix+rest)
+		if style.separator != separator || !strings.Contains(rest, separator) {
+			name.Bare = append(name.Bare, gap+strings.TrimPrefix(tail, "_"))
 		}
 	}
 
 	// What looks like a hash may be a part of the real name.
-	if s.hash != nil && s.hash.MatchString(spelling) {
+	if style.hash != nil && style.hash.MatchString(spelling) {
 		_, tool := split(spelling)
-		n.Readings = append(n.Readings, spelling)
-		n.Bare = append(n.Bare, tool)
+		name.Readings = append(name.Readings, spelling)
+		name.Bare = append(name.Bare, tool)
 	}
-	return n
+	return name
 }
 
 // addSplits adds a reading for each separator in a name without its prefix, and reports whether one has a known server.

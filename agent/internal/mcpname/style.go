@@ -40,41 +40,41 @@ var (
 
 // styleOf returns the style of a CLI, or for any other name the one that changes nothing.
 func styleOf(cli string) style {
-	s := style{prefix: prefix, separator: separator, replacement: "_"}
+	found := style{prefix: prefix, separator: separator, replacement: "_"}
 	switch cli {
 	case agents.Claude:
-		s.invalid = notWordOrDash
+		found.invalid = notWordOrDash
 	case agents.Codex: // codex-rs/codex-mcp/src/tools.rs
-		s.invalid = notWord
-		s.hash, s.cutBeforeHash = codexHash, codexCut
+		found.invalid = notWord
+		found.hash, found.cutBeforeHash = codexHash, codexCut
 	case agents.Qwen: // generateValidName in packages/core/src/tools/mcp-tool.ts
-		s.invalid = notQwen
-		s.hash, s.cutBeforeHash = qwenHash, qwenCut
-		s.bytesMax = 63
-		s.head = 28
-		s.filler = "___"
-		s.tail = 32
+		found.invalid = notQwen
+		found.hash, found.cutBeforeHash = qwenHash, qwenCut
+		found.bytesMax = 63
+		found.head = 28
+		found.filler = "___"
+		found.tail = 32
 	case agents.Gemini: // the same
-		s.prefix, s.separator = "mcp_", "_"
-		s.invalid = notGemini
-		s.bytesMax = 63
-		s.head = 30
-		s.filler = "..."
-		s.tail = 30
+		found.prefix, found.separator = "mcp_", "_"
+		found.invalid = notGemini
+		found.bytesMax = 63
+		found.head = 30
+		found.filler = "..."
+		found.tail = 30
 	case agents.Copilot:
-		s.prefix, s.separator = "", "-"
-		s.invalid, s.replacement = notWordOrDash, "-"
-		s.punycode = true
-		s.bytesMax, s.head = 64, 64
+		found.prefix, found.separator = "", "-"
+		found.invalid, found.replacement = notWordOrDash, "-"
+		found.punycode = true
+		found.bytesMax, found.head = 64, 64
 	case agents.OpenCode: // toolName in packages/opencode/src/mcp/catalog.ts
-		s.prefix, s.separator = "", "_"
-		s.invalid = notWordOrDash
-		s.own = []string{
+		found.prefix, found.separator = "", "_"
+		found.invalid = notWordOrDash
+		found.own = []string{
 			"apply_patch", "plan_enter", "plan_exit",
 			"list_mcp_resources", "list_mcp_resource_templates", "read_mcp_resource",
 		}
 	}
-	return s
+	return found
 }
 
 // Spell returns a CLI's own name for the tool mcp__SERVER__TOOL, without the hash or number that it may add.

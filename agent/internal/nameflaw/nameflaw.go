@@ -23,6 +23,8 @@ type Flaw struct {
 const AdviceList = "write several names as a list, as in [a, b]"
 
 // The flaws of each kind of name.
+//
+//nolint:gochecknoglobals // constant
 var (
 	separator = Flaw{regexp.MustCompile(`[|,;]| [&+/] |&&`), "it has a separator; " + AdviceList}
 	padding   = Flaw{regexp.MustCompile(`^ | $`), "it begins or ends with a space"}
@@ -96,7 +98,8 @@ var (
 
 	// substitutes matches what editors and input methods put in place of ASCII: quotes, dashes, ligatures, and
 	// fullwidth and mathematical forms.
-	substitutes = regexp.MustCompile(`[\p{Pi}\p{Pf}\p{Pd}„‚′″´ʼ−…∗•、。「」ﬀ-ﬆ！-～\x{1D400}-\x{1D7FF}\x{FFFD}]`)
+	substitutes = regexp.MustCompile(`[\p{Pi}\p{Pf}\p{Pd}„‚′″´ʼ−…∗•、。「」` +
+		`\x{FB00}-\x{FB06}\x{FF01}-\x{FF5E}\x{1D400}-\x{1D7FF}\x{FFFD}]`)
 )
 
 func findInvisible(name string) string {

@@ -12,7 +12,9 @@ import (
 // The guard also applies a rule under an MCP tool's bare name, so a dry run must too.
 
 // selectByBareName yields each selector that selects a call under a bare name, with the call under that name.
-func selectByBareName(selectors []effect.Rule, call recordedCall, effects []effect.Effect) iter.Seq2[int, recordedCall] {
+func selectByBareName(
+	selectors []effect.Rule, call recordedCall, effects []effect.Effect,
+) iter.Seq2[int, recordedCall] {
 	return func(yield func(int, recordedCall) bool) {
 		for _, bare := range mcpname.Parse(call.Tool).Bare {
 			// The proof has the results of conditions under the full name.
@@ -22,7 +24,8 @@ func selectByBareName(selectors []effect.Rule, call recordedCall, effects []effe
 			renamed.Cleared, renamed.ClaimedCleared = nil, nil
 
 			exempts := func(pattern string) bool { return effect.NameMatches(pattern, call.Tool) }
-			for _, i := range effect.Decide(selectors, effect.Call{Who: call.who, Tool: bare, Effects: effects}).AuditRules {
+			selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: bare, Effects: effects})
+			for _, i := range selected.AuditRules {
 				if !slices.ContainsFunc(selectors[i].Match.UnlessTool, exempts) && !yield(i, renamed) {
 					return
 				}

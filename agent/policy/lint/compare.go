@@ -272,7 +272,8 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 
 	for i, renamed := range selectByBareName(selectors, call, call.Effects) {
 		if rule := &s.rules[i]; !applied[i] {
-			hits = append(hits, rule.evaluateByBareName(renamed, redeclared, slices.Contains(selected.AuditRules, i))...)
+			selectsFullName := slices.Contains(selected.AuditRules, i)
+			hits = append(hits, rule.evaluateByBareName(renamed, redeclared, selectsFullName)...)
 		}
 	}
 

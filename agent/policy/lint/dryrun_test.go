@@ -128,8 +128,11 @@ func TestDryRun(t *testing.T) {
 		{
 			"arguments that the region lacks", "", rule(large),
 			fakeLedger{
-				{ArgumentsState: wire.ArgumentsErased, InputDigest: "ab"}, {ArgumentsState: wire.ArgumentsPrivate},
-				{Arguments: `"n"`, ArgumentsInvalid: true}, with(`{"n":"…"}`), with(`{"n":"\u2026"}`),
+				{ArgumentsState: wire.ArgumentsErased, InputDigest: "ab"},
+				{ArgumentsState: wire.ArgumentsPrivate},
+				{Arguments: `"n"`, ArgumentsInvalid: true},
+				with(`{"n":"…"}`),
+				with(`{"n":"\u2026"}`),
 				{Arguments: `{"a":1,"…":"9 more"}`, ArgumentsTruncated: true},
 			},
 			"6 a r >condition",

@@ -31,33 +31,33 @@ type nameCheck struct {
 
 // checkNames returns an error for each name in a file that can never match, and warnings about doubtful ones.
 func (f *File) checkNames(rules []effect.Rule) (problems, warnings constitution.Problems) {
-	c := &nameCheck{
+	names := &nameCheck{
 		source:   f.source,
 		declared: slices.Sorted(maps.Keys(f.Policy.Tools)),
 		selected: []string{effect.ModelTool, effect.MemoryTool},
 	}
 	for _, rule := range rules {
-		c.selected = slices.Concat(c.selected, rule.Match.Tool, rule.Match.UnlessTool)
-		c.read = append(c.read, condition.FindNames(rule.When.Text).Kept...)
+		names.selected = slices.Concat(names.selected, rule.Match.Tool, rule.Match.UnlessTool)
+		names.read = append(names.read, condition.FindNames(rule.When.Text).Kept...)
 	}
 
 	for _, label := range slices.Sorted(maps.Keys(f.Layer.Labels)) {
-		c.moveTo("labels", label)
+		names.moveTo("labels", label)
 		for _, pattern := range f.Layer.Labels[label] {
-			c.checkLabelPattern(pattern)
+			names.checkLabelPattern(pattern)
 		}
 	}
 	if f.Constitution != nil {
-		c.checkDeclarations(f.Policy.Tools)
-		c.moveTo("disclose")
+		names.checkDeclarations(f.Policy.Tools)
+		names.moveTo("disclose")
 		for i := range f.Constitution.Disclose {
-			c.checkSelectors(&f.Constitution.Disclose[i])
+			names.checkSelectors(&f.Constitution.Disclose[i])
 		}
 	}
 	for i := range rules {
-		c.checkRule(i, &rules[i])
+		names.checkRule(i, &rules[i])
 	}
-	return c.problems, c.warnings
+	return names.problems, names.warnings
 }
 
 func (c *nameCheck) moveTo(fields ...string) {
@@ -172,6 +172,8 @@ func (c *nameCheck) checkToolLiteral(literal condition.Literal, all []condition.
 }
 
 // literalComparisons has, for each [condition.Literal.Function], whether a literal matches a tool.
+//
+//nolint:gochecknoglobals // constant
 var literalComparisons = map[string]func(literal, tool string) bool{
 	"":           func(literal, tool string) bool { return literal == tool },
 	"startsWith": func(literal, tool string) bool { return strings.HasPrefix(tool, literal) },
@@ -239,7 +241,8 @@ func (c *nameCheck) warnOfTypo(tool string) {
 
 // checkArgumentField checks the value of a field that takes one argument's name.
 func (c *nameCheck) checkArgumentField(name string) {
-	if !c.refuse("argument", name, nameflaw.Find(name, nameflaw.Argument, nameflaw.ArgumentField)) && strings.Contains(name, " ") {
+	flaw := nameflaw.Find(name, nameflaw.Argument, nameflaw.ArgumentField)
+	if !c.refuse("argument", name, flaw) && strings.Contains(name, " ") {
 		c.warn("%q is the name of one argument, although it has a space", name)
 	}
 }

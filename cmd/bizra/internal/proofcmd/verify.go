@@ -202,7 +202,7 @@ func readBundle(cmd *cobra.Command, path string) ([]byte, error) {
 	if err == nil {
 		defer in.Close()
 
-		// A file is decoded as its editor saved it. Standard input is checked byte for byte, as the SDKs check a bundle.
+		// A file is decoded as its editor saved it. Standard input is checked byte for byte, as in the SDKs.
 		var text io.Reader = in
 		if path != "-" {
 			text = usertext.NewReader(in)

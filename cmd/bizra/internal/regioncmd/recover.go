@@ -279,15 +279,15 @@ func (opts *recoverOptions) confirmRecovery(cmd *cobra.Command, report *recovery
 
 // describeRecovery prints the state from which the region would continue.
 func describeRecovery(out io.Writer, r *recovery.Report) error {
-	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
-	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
-	fmt.Fprintf(w, "continues with\t%s, the latest from %s\n", describe.Entries(r.Entries), describe.LogTime(r.LogTime))
+	table := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
+	fmt.Fprintf(table, "region\t%s of %s\n", r.Region, r.Federation)
+	fmt.Fprintf(table, "continues with\t%s, the latest from %s\n", describe.Entries(r.Entries), describe.LogTime(r.LogTime))
 	if r.Entries > r.Own {
-		fmt.Fprintf(w, "\t%d of them come from the Raft log or other regions\n", r.Entries-r.Own)
+		fmt.Fprintf(table, "\t%d of them come from the Raft log or other regions\n", r.Entries-r.Own)
 	}
 
 	if len(r.Replaced) > 0 {
-		fmt.Fprintf(w, "replaces\tthe damaged %s\n", strings.Join(r.Replaced, ", "))
+		fmt.Fprintf(table, "replaces\tthe damaged %s\n", strings.Join(r.Replaced, ", "))
 	}
 
 	for _, node := range r.Nodes {
@@ -295,18 +295,18 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 		if node.Votes {
 			what += "; it will never vote again"
 		}
-		fmt.Fprintf(w, "%s\t%s\n", node.Name, terminal.Escape(what))
+		fmt.Fprintf(table, "%s\t%s\n", node.Name, terminal.Escape(what))
 	}
 
 	lost := "anything the region acknowledged after " + r.ClockTime + ", including revocations and erasures"
 	if r.Complete {
 		lost = "no entry, unless this disk is an older copy"
 	}
-	fmt.Fprintf(w, "may be lost\t%s\n", lost)
+	fmt.Fprintf(table, "may be lost\t%s\n", lost)
 	if r.Generation > 0 || r.Regions > 1 {
-		fmt.Fprintln(w, "closes\tall invitations that are not reusable")
+		fmt.Fprintln(table, "closes\tall invitations that are not reusable")
 	}
-	return w.Flush()
+	return table.Flush()
 }
 
 // listWarnings returns the reasons not to recover the region like this.

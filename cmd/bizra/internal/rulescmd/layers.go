@@ -62,11 +62,12 @@ func (opts *layerOptions) dialRegion(cmd *cobra.Command) (*client.Client, error)
 	return opts.Dial(cmd, target.ReadRetriesMax)
 }
 
-// recordedCalls returns the calls of a region. A workstation's index hides an entry until it has read the call's line in
-// the machine's log, which it does only when that log is listed.
+// recordedCalls returns the calls of a region. A workstation's index hides an entry until it has read the call's line
+// in the machine's log, which it does only when that log is listed.
 func (opts *layerOptions) recordedCalls(cmd *cobra.Command, region *client.Client) lint.Calls {
 	if home, _ := target.HomeIfSetUp(); home != nil && !opts.WantsRegion() {
-		_, _ = callview.LocalLog(cmd, home).List(cmd.Context(), wire.CallQuery{Limit: 1}) // the region's list reports faults
+		// Listing the region's calls reports any fault.
+		_, _ = callview.LocalLog(cmd, home).List(cmd.Context(), wire.CallQuery{Limit: 1})
 	}
 	return region.Calls(opts.Token)
 }
