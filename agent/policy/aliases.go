@@ -80,7 +80,10 @@ func (s *subject) dropExemptingRules(rules []effect.Rule) []effect.Rule {
 
 	names := []string{s.Tool}
 	if s.mcp.CLI != "" {
-		names = append(names, s.mcp.Spelling, s.mcp.Tool())
+		names = append(names, s.mcp.Spelling)
+	}
+	if s.mcp.CLI != "" && !s.mcp.MayHaveOtherServer() {
+		names = append(names, s.mcp.Tool())
 	}
 	exempts := func(pattern string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return effect.NameMatches(pattern, name) })
@@ -105,8 +108,15 @@ func (ev *evaluation) applyUnderAliases(rule *effect.Rule, effects []effect.Effe
 
 	for _, alias := range aliases {
 		renamed := ev.renameTool(alias, rule)
-		renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule), ev.about.Tool, alias)
+		renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule), "", "")
 		decision := renamed.matchRules(rules, effects)
+
+		// A condition such as `c.tool == tool` needs the earlier calls of this tool under the same alias.
+		if !selects(decision) && condition.MayReadEarlier(rule.When.Text) {
+			renamed = ev.renameTool(alias, rule)
+			renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule), ev.about.Tool, alias)
+			decision = renamed.matchRules(rules, effects)
+		}
 		if !selects(decision) {
 			continue
 		}

@@ -80,9 +80,11 @@ func TestAliases_RuleAppliesUnderBareName(t *testing.T) {
 }
 
 func TestAliases_OncePerOrderUnderBareName(t *testing.T) {
-	const once = `rules: [{name: r, deny: {tool: refund},
-  when: 'earlier.exists(c, c.tool == tool && has(c.args.order) && c.args.order == args.order)'}]`
-	for _, declared := range []string{"refund", "mcp__shop__refund"} {
+	for isSameTool, declared := range map[string]string{
+		`c.tool == tool`: "refund", `tool == c.tool`: "mcp__shop__refund", `c.tool.endsWith("__refund")`: "refund",
+	} {
+		once := `rules: [{name: r, deny: {tool: refund},
+  when: 'earlier.exists(c, ` + isSameTool + ` && has(c.args.order) && c.args.order == args.order)'}]`
 		evaluator := policy.NewEvaluator(policyWith("tools: {" + declared + ": {keep: [order]}}\n" + once))
 		first := evaluator.ToEarlierCall(governtest.NewCall(t, "mcp__shop__refund", `{"order":1}`), time.Time{})
 		env := policy.Environment{Earlier: []condition.EarlierCall{first}}
@@ -132,7 +134,14 @@ func TestAliases_PolicyAppliesToSpellingOfCLI(t *testing.T) {
 		},
 		"unlisted server inherits no declaration": {
 			"copilot shop-admin-delete_customer shop", rule("ask: {does: delete}") + "tools: {'mcp__shop__*': {does: reads}}",
-			"mcp__shop__admin-delete_customer", effect.Ask, 0,
+			"shop-admin-delete_customer", effect.Ask, 0,
+		},
+		"unlisted server inherits no exemption": {
+			"copilot shop-admin-go shop", rule("deny: {tool: 'mcp__*', unless_tool: 'mcp__shop__*'}"),
+			"shop-admin-go", effect.Deny, 0,
+		},
+		"exact name with a dash": {
+			"copilot shop-get-all shop", limit("mcp__shop__get-all"), "mcp__shop__get-all", effect.Allow, 1,
 		},
 		"shorter server is absent": {
 			"copilot shop-eu-go shop-eu", rule("deny: {tool: 'mcp__shop__*'}"), "mcp__shop-eu__go", effect.Allow, 0,

@@ -87,14 +87,10 @@ func (e *Evaluator) Declare(call *Call) *Call {
 
 	declaration := e.policy.Tools.Find(declared.Tool)
 	if len(call.MCP.Readings) > 0 {
-		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Spelling), e.policy.Tools.Find(call.MCP.Tool()))
+		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Spelling))
 	}
-
-	// A pattern for one server must not let another server's tools run.
-	_, isExact := e.policy.Tools[declared.Tool]
-	isHarmless := declaration != nil && (declaration.Does == "reads" || declaration.Does == "changes")
-	if isHarmless && !isExact && call.MCP.MayHaveOtherServer() {
-		declaration = nil
+	if len(call.MCP.Readings) > 0 && !call.MCP.MayHaveOtherServer() {
+		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Tool()))
 	}
 	declared.Declared = declaration.Override(call.Declared)
 	return &declared

@@ -3,9 +3,12 @@ package callindex
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/secret"
 )
 
 // A workstation also indexes its own log, which alone has the commands and directories of private calls. Unlike the row
@@ -85,6 +88,29 @@ func (w *Writer) Join(r, logged *Row) error {
 
 	w.remove(ledger)
 	return w.Change(r, func(r *Row) { r.mergeEntryRow(ledger) })
+}
+
+// readAttachments adds the fields that are in attachments to a row.
+func (x *Index) readAttachments(ctx context.Context, row *Row) error {
+	err := row.ReadAttachments(x.attachmentReader(ctx))
+	row.maskLocalArguments()
+	return err
+}
+
+// maskLocalArguments hides in the arguments what the machine's log hides in its summary. The region has a payment's
+// exact arguments, which may include a password.
+func (r *Row) maskLocalArguments() {
+	if r.Record == "" || secret.Mask(r.Arguments) == r.Arguments {
+		return
+	}
+
+	var arguments any
+	decoder := json.NewDecoder(strings.NewReader(r.Arguments))
+	decoder.UseNumber()
+	_ = decoder.Decode(&arguments) // without it, nothing is shown
+
+	masked, _ := json.Marshal(secret.MaskValue(arguments)) // it was decoded from JSON
+	r.Arguments = string(masked)
 }
 
 // copyVerdictFrom replaces the decision of this machine's guard by that of the region.

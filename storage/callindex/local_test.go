@@ -38,9 +38,10 @@ func TestJoin_KeepsCommandAndArgumentsOfEntry(t *testing.T) {
 	entry.InputSum = []byte("sum")
 	local.mergeEntryRow(entry)
 
-	read := func(*calls.Ref) (string, bool, error) { return `{"amount":5}`, false, nil }
+	read := func(*calls.Ref) (string, bool, error) { return `{"amount":5,"password":"hunter2hunter2"}`, false, nil }
 	check.NoError(t, local.ReadArguments(read))
-	check.Equal(t, local.Arguments, `{"amount":5}`)
+	local.maskLocalArguments()
+	check.Equal(t, local.Arguments, `{"amount":5,"password":"…"}`)
 	check.Equal(t, local.Command, "payout amount=5")
 }
 

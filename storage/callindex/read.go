@@ -266,7 +266,7 @@ func (x *Index) Describe(ctx context.Context, e *entry.Entry) (*wire.Call, error
 	if err != nil {
 		return nil, x.noteDamage(err)
 	}
-	return &row.Call, row.ReadAttachments(x.attachmentReader(ctx))
+	return &row.Call, x.readAttachments(ctx, row)
 }
 
 // Limits of a search among candidates, in calls.
@@ -338,6 +338,7 @@ func (x *Index) matches(ctx context.Context, query *wire.CallQuery, row *Row, re
 	if err := row.ReadArguments(x.attachmentReader(ctx)); err != nil {
 		return false, err
 	}
+	row.maskLocalArguments()
 	if missing, err = row.ReadConversation(x.attachmentReader(ctx)); err != nil {
 		return false, err
 	}
@@ -369,7 +370,7 @@ func (x *Index) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, err
 	}
 
 	for _, row := range rows {
-		if err := row.ReadAttachments(x.attachmentReader(ctx)); err != nil {
+		if err := x.readAttachments(ctx, row); err != nil {
 			return nil, err
 		}
 		calls.Shorten(&row.Call)

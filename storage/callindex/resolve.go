@@ -39,7 +39,7 @@ func (x *Index) Get(ctx context.Context, name string) (*wire.Call, error) {
 		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", name, ErrNotFound))
 	}
 
-	if err := row.ReadAttachments(x.attachmentReader(ctx)); err != nil {
+	if err := x.readAttachments(ctx, row); err != nil {
 		return nil, err
 	}
 	if row.Request != "" {

@@ -106,7 +106,7 @@ func (x *Index) ListUnsent(ctx context.Context, latestFirst bool, quiet time.Dur
 		if err != nil {
 			return nil, x.noteDamage(err)
 		}
-		if err := row.ReadAttachments(x.attachmentReader(ctx)); err != nil {
+		if err := x.readAttachments(ctx, row); err != nil {
 			return nil, err
 		}
 

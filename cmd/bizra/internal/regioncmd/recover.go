@@ -281,7 +281,8 @@ func (opts *recoverOptions) confirmRecovery(cmd *cobra.Command, report *recovery
 func describeRecovery(out io.Writer, r *recovery.Report) error {
 	table := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(table, "region\t%s of %s\n", r.Region, r.Federation)
-	fmt.Fprintf(table, "continues with\t%s, the latest from %s\n", describe.Entries(r.Entries), describe.LogTime(r.LogTime))
+	fmt.Fprintf(table, "continues with\t%s, the latest from %s\n",
+		describe.Entries(r.Entries), describe.LogTime(r.LogTime))
 	if r.Entries > r.Own {
 		fmt.Fprintf(table, "\t%d of them come from the Raft log or other regions\n", r.Entries-r.Own)
 	}
