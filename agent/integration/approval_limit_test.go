@@ -44,7 +44,7 @@ func TestLimit_RequiresApprovalWhenExceeded(t *testing.T) {
 	avoidMidnight()
 	region := startRegionWithRules(t, dailyLimit, `{name: many, ask: {tool: refund}, above: {limit: 1, per: day}}`)
 	home := region.newWorkstation()
-	governtest.RunCall(t, home, refundOf(t, 100))
+	governtest.RunCall(t, home, refundOfOrder(t, 100, "first"))
 
 	id := wantHeld(t, home, refundOf(t, 100), "1 of 1")
 	before := region.countSteps(home)
@@ -58,7 +58,7 @@ func TestLimit_RequiresApprovalWhenExceeded(t *testing.T) {
 
 	region.approve(home, id)
 	governtest.RunCall(t, home, refundOf(t, 100))
-	wantFinalDenial(t, home, refundOf(t, 100), "200 of 250")
+	wantFinalDenial(t, home, refundOfOrder(t, 100, "last"), "200 of 250")
 }
 
 func TestLimit_DenialHasOneEntryAndCostsNoReputation(t *testing.T) {

@@ -56,7 +56,7 @@ func TestRequest_RecordsEachWaitingSessionOnce(t *testing.T) {
 	region.wantListed(workstation, "held", "recorded", "allowed")
 
 	// The approval is used up, and the next request counts the sessions anew.
-	wantHeld(t, workstation, inSession("b"), governtest.CallIDOf(id))
+	id = wantHeld(t, workstation, inSession("b"), earlierMayRun)
 	wantHeld(t, workstation, inSession("a"), governtest.CallIDOf(id))
 	if lines := len(governtest.LogLines(t, workstation)); lines != 5 {
 		t.Errorf("the log has %d lines, want two for each request and one for the run", lines)

@@ -173,7 +173,7 @@ func TestWriteAhead_DeniesRevokedContainerAtOnce(t *testing.T) {
 func TestWriteAhead_AppliesNewRegionRuleAtOnce(t *testing.T) {
 	region := startRegionWithRules(t, asksLarge)
 	home := region.newContainer()
-	governtest.RunCall(t, home, refundOf(t, 20))
+	governtest.RunCall(t, home, refundOfOrder(t, 20, "first"))
 
 	current, err := region.client.Policy(t.Context())
 	check.NoError(t, err)

@@ -105,6 +105,12 @@ func refundOf(t *testing.T, amount any) *policy.Call {
 	return governtest.NewCall(t, "refund", fmt.Sprintf(`{"amount":%v}`, amount))
 }
 
+// refundOfOrder returns a refund that repeats none of another order.
+func refundOfOrder(t *testing.T, amount int, order string) *policy.Call {
+	t.Helper()
+	return governtest.NewCall(t, "refund", fmt.Sprintf(`{"amount":%d,"order":%q}`, amount, order))
+}
+
 // refundInConversation returns an SDK's refund of 150 in a new session. The conversation and the context's user may be
 // "".
 func refundInConversation(t *testing.T, conversation, user string) *policy.Call {

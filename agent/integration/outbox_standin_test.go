@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -104,7 +105,7 @@ func TestStandIn_IsNotNeededForCredentialLikeNames(t *testing.T) {
 			"agent":       func(c *policy.Call) { c.Agent = credential },
 			"session":     func(c *policy.Call) { c.Session = credential },
 			"id":          func(c *policy.Call) { c.ID = "toolu_" + credential },
-			"tool":        func(c *policy.Call) { c.Tool = credential },
+			"tool":        func(c *policy.Call) { c.Tool, c.Declared = credential, &effect.Declaration{Does: "reads"} },
 			"subagent":    func(c *policy.Call) { c.Subagent, c.SubagentType = credential, credential },
 			"version":     func(c *policy.Call) { c.AgentVersion = credential },
 			"event":       func(c *policy.Call) { c.Event = credential },

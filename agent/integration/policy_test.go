@@ -263,7 +263,7 @@ func TestDisclosure_SendsInputOfUnattendedAgent(t *testing.T) {
 	_, err = home.Refresh(t.Context())
 	check.NoError(t, err)
 
-	governtest.RunCall(t, home, governtest.CallWithID(t, "1", "ship", `{"order":7}`))
+	governtest.RunCall(t, home, governtest.CallWithID(t, "1", "get_order", `{"order":7}`))
 	governtest.Flush(t, home)
 	calls := slices.DeleteFunc(readLedger(t, node), func(p recordedProof) bool { return p.data["tool"] == nil })
 	if summarize(calls) != "computing=done" || !strings.Contains(attachmentsOf(t, home, calls[0]), `{"order":7}`) {

@@ -315,7 +315,7 @@ func TestContainer_FollowsRuleChanges(t *testing.T) {
 		t.Helper()
 		process := openSidecar(t, line)
 		process.mustRunCall(when)
-		decision := process.Before(t.Context(), &policy.Call{Agent: "bot", Session: when, Tool: "refund", Input: input})
+		decision := process.Before(t.Context(), &policy.Call{Agent: "bot", Session: when, Conversation: when, Tool: "refund", Input: input})
 		if decision.Rule != want || (decision.Verdict == effect.Allow) != (want == "") {
 			t.Errorf("%s, a refund gets %+v, want the rule %q", when, decision, want)
 		}

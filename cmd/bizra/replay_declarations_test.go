@@ -30,7 +30,10 @@ func TestReplay_PrintsDeclarationsToPaste(t *testing.T) {
 		t.Errorf("the report lacks %q:\n%s", want, out)
 	}
 
-	want := `"declarations":{"mcp__a-b__c.d":{"does":"changes"},"mcp__shop__frobnicate":{"does":"changes"}}`
+	// A standard name has no wildcard or quote. The last unusual one is too long to declare.
+	const does = `{"does":"changes"}`
+	want := `"declarations":{"mcp__a-b__c_d":` + does + `,"mcp__a__b__2J_c":` + does +
+		`,"mcp__a__b____does__reads______":` + does + `,"mcp__bank___":` + does + `,"mcp__shop__frobnicate":` + does + `}`
 	if got := mustRun(t, "", "replay", "--json", "past.jsonl"); !strings.Contains(got, want) {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -38,7 +41,7 @@ func TestReplay_PrintsDeclarationsToPaste(t *testing.T) {
 	_, pasted, _ := strings.Cut(out, "\n# These tools")
 	writeFiles(t, home, map[string]string{"mine.yaml": "version: 1\nextends: default\n#" + pasted})
 	got := mustRun(t, "", "replay", "--json", "--constitution", "mine.yaml", "past.jsonl")
-	for _, want := range []string{fmt.Sprintf(`"asked":%d,`, len(unusual)), `"declarations":{}`} {
+	for _, want := range []string{`"asked":1,`, `"declarations":{}`} {
 		if !strings.Contains(got, want) {
 			t.Errorf("with the declarations: got %s, want %s", got, want)
 		}

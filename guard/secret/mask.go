@@ -2,6 +2,7 @@ package secret
 
 import (
 	"cmp"
+	"encoding/json"
 	"regexp"
 	"slices"
 	"strings"
@@ -76,7 +77,7 @@ func maskUnder(secretName string, value any) any {
 			return hidden
 		}
 		return Mask(value)
-	case float64:
+	case float64, json.Number:
 		if secretName != "" && mayBeNumeric(secretName) {
 			return hidden
 		}

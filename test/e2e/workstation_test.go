@@ -63,19 +63,19 @@ func TestWorkstation_RegistersNonCLIAgents(t *testing.T) {
 	r := Bootstrap(t, Options{Voters: 1})
 	voter, u := r.Voters[0], newUser(t)
 	u.up()
-	if reason := u.sdkCall("early", "weather"); reason != "" {
+	if reason := u.sdkCall("early", "get_weather"); reason != "" {
 		t.Fatalf("the call was denied, want it allowed: %s", reason)
 	}
 	if _, said, code := u.run("up", "--team", inviteWorkstation(r, voter, "ada")); code != 0 || !strings.Contains(said, "Existing memories") {
 		t.Fatalf("bizra up --team: exit %d, want 0 and where the memories stay:\n%s", code, said)
 	}
-	if reason := u.sdkCall("planner", "weather"); reason != "" {
+	if reason := u.sdkCall("planner", "get_weather"); reason != "" {
 		t.Fatalf("a new agent's first call was denied, want it allowed: %s", reason)
 	}
 	u.awaitRecorded(voter.Client(), 1)
 
 	voter.Stop()
-	if reason := u.sdkCall("offline", "weather"); reason != "" {
+	if reason := u.sdkCall("offline", "get_weather"); reason != "" {
 		t.Fatalf("without a region, a new agent's call was denied, want it allowed: %s", reason)
 	}
 	voter.Start()

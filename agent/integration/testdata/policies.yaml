@@ -45,9 +45,9 @@
       - {name: first, deny: {tool: refund}, above: {sum: amount, limit: 250, per: day}}
   calls:
     - {expect: allow, tool: refund, args: {amount: 100}}
-    - {expect: allow, tool: refund, args: {amount: 100}, session: '2'}
+    - {expect: allow, tool: refund, args: {amount: 100, order: 2}, session: '2'}
     - {expect: deny, tool: refund, args: {amount: -100}}
-    - {expect: deny, tool: refund, args: {amount: 100}, session: '3'}
+    - {expect: deny, tool: refund, args: {amount: 100, order: 3}, session: '3'}
     - {expect: allow, tool: refund, args: {amount: 50}}
 
 - name: A claim is paid only after this session has reviewed that claim.
