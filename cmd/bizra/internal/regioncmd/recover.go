@@ -278,20 +278,20 @@ func (opts *recoverOptions) confirmRecovery(cmd *cobra.Command, report *recovery
 }
 
 // describeRecovery prints the state from which the region would continue.
-func describeRecovery(out io.Writer, r *recovery.Report) error {
+func describeRecovery(out io.Writer, report *recovery.Report) error {
 	table := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
-	fmt.Fprintf(table, "region\t%s of %s\n", r.Region, r.Federation)
+	fmt.Fprintf(table, "region\t%s of %s\n", report.Region, report.Federation)
 	fmt.Fprintf(table, "continues with\t%s, the latest from %s\n",
-		describe.Entries(r.Entries), describe.LogTime(r.LogTime))
-	if r.Entries > r.Own {
-		fmt.Fprintf(table, "\t%d of them come from the Raft log or other regions\n", r.Entries-r.Own)
+		describe.Entries(report.Entries), describe.LogTime(report.LogTime))
+	if report.Entries > report.Own {
+		fmt.Fprintf(table, "\t%d of them come from the Raft log or other regions\n", report.Entries-report.Own)
 	}
 
-	if len(r.Replaced) > 0 {
-		fmt.Fprintf(table, "replaces\tthe damaged %s\n", strings.Join(r.Replaced, ", "))
+	if len(report.Replaced) > 0 {
+		fmt.Fprintf(table, "replaces\tthe damaged %s\n", strings.Join(report.Replaced, ", "))
 	}
 
-	for _, node := range r.Nodes {
+	for _, node := range report.Nodes {
 		what := cmp.Or(node.Error, describe.Entries(node.Entries))
 		if node.Votes {
 			what += "; it will never vote again"
@@ -299,12 +299,12 @@ func describeRecovery(out io.Writer, r *recovery.Report) error {
 		fmt.Fprintf(table, "%s\t%s\n", node.Name, terminal.Escape(what))
 	}
 
-	lost := "anything the region acknowledged after " + r.ClockTime + ", including revocations and erasures"
-	if r.Complete {
+	lost := "anything the region acknowledged after " + report.ClockTime + ", including revocations and erasures"
+	if report.Complete {
 		lost = "no entry, unless this disk is an older copy"
 	}
 	fmt.Fprintf(table, "may be lost\t%s\n", lost)
-	if r.Generation > 0 || r.Regions > 1 {
+	if report.Generation > 0 || report.Regions > 1 {
 		fmt.Fprintln(table, "closes\tall invitations that are not reusable")
 	}
 	return table.Flush()
