@@ -143,7 +143,8 @@ func TestApproval_RunsOnceOnAnyInstance(t *testing.T) {
 		t.Errorf("one approval ran %d calls", runs)
 	}
 
-	wantHeld(t, first, refundOf(t, 900), governtest.CallIDOf(id))
+	// The instance that has paid held its other call as a repeat, and that request binds all instances.
+	id = wantHeld(t, first, refundOf(t, 900), earlierMayRun)
 	if state := region.findRequest(first, id).State; state != outcome.RequestPending {
 		t.Errorf("a further run is %s, want that it asks again", state)
 	}

@@ -12,6 +12,8 @@ import (
 )
 
 func TestHook_RegionCountsAndApprovesMCPToolsByPolicyNames(t *testing.T) {
+	check.E2E(t)
+
 	n := startRegion(t, func(d *federation.Document) {
 		d.Constitution.Rules = fsmtest.Constitution(`
 version: 1

@@ -203,7 +203,8 @@ func (ev *evaluation) tightenByAlias(rule effect.Rule, verdict, mildest effect.V
 	ev.ruled.ByAlias = true
 
 	// Another rule may have decided first, but the advice is needed all the same.
-	if verdict == ev.ruled.Verdict && !strings.Contains(ev.ruled.Message, advice) {
+	if verdict == ev.ruled.Verdict && !slices.Contains(ev.aliasAdvice, advice) {
+		ev.aliasAdvice = append(ev.aliasAdvice, advice)
 		ev.ruled.Message = strings.TrimSpace(ev.ruled.Message + " " + advice)
 	}
 }

@@ -54,6 +54,7 @@ type evaluation struct {
 	conditionRuns    map[condition.Share]*condition.Evaluation
 	conditionResults map[effect.Condition]bool
 	problems         map[string]string // by the name of a rule
+	aliasAdvice      []string          // what the ruling's message already has; a rule may be applied twice
 }
 
 // applyAllLayers applies the shared rules, the floor, the person's and the project's rules, and the FATE gate. Each can
