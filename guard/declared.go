@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/lexicon"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -69,9 +70,8 @@ func addDeclaredEffects(call Call, found []Finding, matcher *label.Matcher) []Fi
 	if declared, ok := call.Declared.Effect(IsDryRun(call.Declared, call.Input)); ok {
 		t := &tool{in: input{}, isDeclared: true}
 		t.in.collect("", call.Input, 0)
-		text := call.Tool + " " + t.placeArguments()
-		declared.Labels = matcher.Text(text)
-		add(Finding{Effect: declared, Part: excerpt(text)})
+		declared.Labels = matcher.Text(call.Tool + " " + t.placeArguments())
+		add(Finding{Effect: declared, Part: excerpt(call.Tool + " " + t.shownArguments())})
 	}
 
 	// A declaration overrides the annotation, and a file tool is evaluated by its path.
@@ -139,6 +139,13 @@ func (t *tool) placeArguments() string {
 		}
 	}
 	return kept.shortArguments()
+}
+
+// shownArguments is [tool.placeArguments] without credentials, which cannot be masked without their names.
+func (t *tool) shownArguments() string {
+	shown := &tool{in: maps.Clone(t.in), isDeclared: t.isDeclared}
+	maps.DeleteFunc(shown.in, func(key string, _ any) bool { return secret.IsCredentialName(key) })
+	return shown.placeArguments()
 }
 
 // namesPlace reports whether an argument is named after a host, an environment, or a major resource such as a cluster.

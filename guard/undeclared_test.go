@@ -124,3 +124,11 @@ func TestExamine_AdvisesPaysForToolWithAmount(t *testing.T) {
 		}
 	}
 }
+
+func TestExamine_QuotesNoCredential(t *testing.T) {
+	input := map[string]any{"order": "A-1", "password": "hunter2hunter2"}
+	found := guard.New(guard.Config{}).Examine(guard.Call{Tool: "refund", Input: input})
+	if len(found) != 1 || strings.TrimSpace(found[0].Part) != "refund A-1" {
+		t.Errorf("the findings are %+v, want one that quotes only the order", found)
+	}
+}

@@ -83,7 +83,7 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb 
 		t.followArgument(key)
 	}
 
-	sh.SetPart(name + " " + t.placeArguments())
+	sh.SetPart(name + " " + t.shownArguments())
 	t.followDeleteOrMove()
 	t.followGitTool()
 	t.touchTargets()
