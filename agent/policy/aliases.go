@@ -172,29 +172,41 @@ func renameEarlierCalls(
 	}
 }
 
-// tightenByAlias applies a rule that the region will not apply. verdict is the rule's, if none of its limit is used.
-func (ev *evaluation) tightenByAlias(rule effect.Rule, verdict, mildest effect.Verdict) {
+// VerdictByAlias returns the verdict of a rule that applies only under an alias, so that the region can neither count
+// the call nor send it to the rule's team. verdict is the rule's own, if none of its limit is used. reachesTeam says
+// whether one of the region's rules names that team for this call: otherwise it would accept the owner's approval.
+func VerdictByAlias(rule *effect.Rule, verdict effect.Verdict, reachesTeam bool) effect.Verdict {
+	switch {
+	case verdict == effect.Deny, rule.ApproverTeam() != "" && !reachesTeam:
+		return effect.Deny
+	case rule.Above.IsSet():
+		return effect.Ask
+	default:
+		return verdict
+	}
+}
+
+// tightenByAlias applies a rule that the region will not apply. own is its verdict, if none of its limit is used.
+func (ev *evaluation) tightenByAlias(rule effect.Rule, own, mildest effect.Verdict) {
+	hasTeam := func(other *effect.Rule) bool { return other.By == rule.By }
+	verdict := VerdictByAlias(&rule, own, slices.ContainsFunc(ev.ruled.ApprovalRules, hasTeam))
+	if mildest.Stricter(verdict) {
+		return
+	}
+
 	const remedy = "the rule names this tool differently. An operator can write `%s` in the rule."
 	advice := ""
-
-	if rule.Above.IsSet() && verdict != effect.Deny {
-		verdict = effect.Ask
+	switch {
+	case own == effect.Deny:
+	case verdict == effect.Deny:
+		advice = fmt.Sprintf("Team %s can't be asked to approve this call, because "+remedy,
+			rule.ApproverTeam(), ev.about.Tool)
+	case rule.Above.IsSet():
 		advice = fmt.Sprintf("The limit of %s can't count this call, because "+remedy, rule.Name, ev.about.Tool)
 		// Nobody may exceed a limit that denies, so a prompt is not enough.
 		if rule.Decision == effect.Deny {
 			rule.By = effect.ByOwner
 		}
-	}
-
-	// The region would accept the owner's approval, unless one of its own rules names the team.
-	hasTeam := func(other *effect.Rule) bool { return other.By == rule.By }
-	team := rule.ApproverTeam()
-	if team != "" && verdict == effect.Ask && !slices.ContainsFunc(ev.ruled.ApprovalRules, hasTeam) {
-		verdict = effect.Deny
-		advice = fmt.Sprintf("Team %s can't be asked to approve this call, because "+remedy, team, ev.about.Tool)
-	}
-	if mildest.Stricter(verdict) {
-		return
 	}
 
 	rule.Decision = verdict

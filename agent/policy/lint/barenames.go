@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/agent/internal/mcpname"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
 )
@@ -35,7 +36,8 @@ func selectByBareName(
 }
 
 // evaluateByBareName returns the hit of a rule that has not applied under the call's full name, if it has one.
-func (r *sideRule) evaluateByBareName(renamed recordedCall, redeclared, selectsFullName bool) []hit {
+// others are the hits so far.
+func (r *sideRule) evaluateByBareName(renamed recordedCall, others []hit, redeclared, selectsFullName bool) []hit {
 	namesTool := slices.ContainsFunc(r.condition.names.Tools, func(literal condition.Literal) bool {
 		compare := literalComparisons[literal.Function]
 		return compare == nil || compare(literal.Text, renamed.Tool)
@@ -49,13 +51,18 @@ func (r *sideRule) evaluateByBareName(renamed recordedCall, redeclared, selectsF
 		return nil
 	}
 
-	// The region can neither count such a call nor send it to a team.
-	one := hit{rule: r.Name, terms: r.terms, verdict: r.Decision, unknown: r.uncertainty(renamed, redeclared, isKnown)}
-	switch {
-	case r.ApproverTeam() != "":
-		one.verdict = effect.Deny
-	case r.Above.IsSet():
-		one.verdict = effect.Ask
+	own := r.Decision
+	if r.Above.IsSet() {
+		if amount, isKnown, err := findAmount(&r.Rule, renamed); err == nil && (!isKnown || amount <= r.Above.Most) {
+			own = effect.Allow
+		}
 	}
-	return []hit{one}
+
+	hasTeam := func(other hit) bool { return other.by == r.By }
+	return []hit{{
+		rule:    r.Name,
+		terms:   r.terms,
+		verdict: policy.VerdictByAlias(&r.Rule, own, slices.ContainsFunc(others, hasTeam)),
+		unknown: r.uncertainty(renamed, redeclared, isKnown),
+	}}
 }

@@ -273,7 +273,7 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 	for i, renamed := range selectByBareName(selectors, call, call.Effects) {
 		if rule := &s.rules[i]; !applied[i] {
 			selectsFullName := slices.Contains(selected.AuditRules, i)
-			hits = append(hits, rule.evaluateByBareName(renamed, redeclared, selectsFullName)...)
+			hits = append(hits, rule.evaluateByBareName(renamed, hits, redeclared, selectsFullName)...)
 		}
 	}
 
@@ -335,15 +335,21 @@ func (r *sideRule) uncertainty(call recordedCall, redeclared, knowsCondition boo
 	}
 }
 
+// findAmount returns what a call adds to a rule's limit, if the ledger tells. It fails if the argument is no amount.
+func findAmount(rule *effect.Rule, call recordedCall) (amount int64, isKnown bool, err error) {
+	if amount, isKnown = amountOf(rule, call.Amounts); isKnown || !call.showsArgument(rule.Above.Sum) {
+		return amount, isKnown, nil
+	}
+
+	amount, err = condition.Amount(call.args, rule.Above.Sum)
+	return amount, err == nil, err
+}
+
 // mayExceed reports whether a call may be above a rule's limit. It completes the hit, and adds to the call's costs.
 func (s *side) mayExceed(rule *effect.Rule, call recordedCall, one *hit, costs map[window]usage) bool {
-	amount, known := amountOf(rule, call.Amounts)
-	if !known && call.showsArgument(rule.Above.Sum) {
-		var err error
-		if amount, err = condition.Amount(call.args, rule.Above.Sum); err != nil {
-			return true // it exceeds every limit, and adds nothing
-		}
-		known = true
+	amount, known, err := findAmount(rule, call)
+	if err != nil {
+		return true // it exceeds every limit, and adds nothing
 	}
 
 	cost := usage{most: beyondLimits}

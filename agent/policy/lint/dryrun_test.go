@@ -95,6 +95,11 @@ func TestDryRun(t *testing.T) {
 			"1 a r allow>ask",
 		},
 		{
+			"one call above a limit on a bare name", "", rule("deny: {tool: pay}, above: {sum: n, limit: 5, per: day}"),
+			fakeLedger{{Tool: "mcp__shop__pay", Arguments: `{"n":6}`}},
+			"1 a r allow>deny",
+		},
+		{
 			"a machine's summary", "", rule("deny: {tool: t}, when: has(args.n)"),
 			fakeLedger{{ID: "local", Command: "t n=5"}},
 			"1 a r >condition",

@@ -26,7 +26,7 @@ const (
 // the changes in next. It waits for that adoption, so that the user can repeat the command at once. Proposals that
 // still lack approvals only get a note, because nobody may ever approve them.
 //
-// A command that keeps the active document passes was as next.
+// If a command changes nothing, next is the same document as was.
 func CheckCompetingProposals(cmd *cobra.Command, region *client.Client, was, next *federation.Document) error {
 	if len(was.Regions) == 1 {
 		return nil // the region refuses a document that does not follow its active one
