@@ -68,7 +68,7 @@ func addDeclaredEffects(call Call, found []Finding, matcher *label.Matcher) []Fi
 	}
 
 	if declared, ok := call.Declared.Effect(IsDryRun(call.Declared, call.Input)); ok {
-		t := &tool{in: input{}, isDeclared: true}
+		t := &tool{in: input{}, nested: call.Input, isDeclared: true}
 		t.in.collect("", call.Input, 0)
 		declared.Labels = matcher.Text(call.Tool + " " + t.placeArguments())
 		add(Finding{Effect: declared, Part: excerpt(call.Tool + " " + t.shownArguments())})
@@ -143,7 +143,10 @@ func (t *tool) placeArguments() string {
 
 // shownArguments is [tool.placeArguments] without credentials, which cannot be masked without their names.
 func (t *tool) shownArguments() string {
-	shown := &tool{in: maps.Clone(t.in), isDeclared: t.isDeclared}
+	shown := &tool{in: input{}, isDeclared: t.isDeclared}
+	shown.in.collect("", secret.MaskByName(t.nested), 0)
+
+	// A string may contain JSON, whose names appear only now.
 	maps.DeleteFunc(shown.in, func(key string, _ any) bool { return secret.IsCredentialName(key) })
 	return shown.placeArguments()
 }

@@ -95,7 +95,7 @@ func (t *tool) reportDataLoss() {
 	t.FollowAs("psql", t.server+" "+t.name, "-c", "drop table x")
 
 	// Nobody typed that command, so the findings name the tool.
-	called := t.name + " " + t.shortArguments()
+	called := t.name + " " + t.shownArguments()
 	t.SetPart(called)
 	for _, added := range [][]shell.Finding{t.Findings[findings:], t.Touches[touches:]} {
 		for i := range added {

@@ -126,9 +126,23 @@ func TestExamine_AdvisesPaysForToolWithAmount(t *testing.T) {
 }
 
 func TestExamine_QuotesNoCredential(t *testing.T) {
-	input := map[string]any{"order": "A-1", "password": "hunter2hunter2"}
-	found := guard.New(guard.Config{}).Examine(guard.Call{Tool: "refund", Input: input})
-	if len(found) != 1 || strings.TrimSpace(found[0].Part) != "refund A-1" {
-		t.Errorf("the findings are %+v, want one that quotes only the order", found)
+	const password = "hunter2hunter2"
+	for name, credential := range map[string]any{
+		"password":    password,
+		"credentials": map[string]any{"value": password},
+		"headers":     []any{map[string]any{"name": "X-Api-Key", "value": password}},
+		"options":     `{"password":"` + password + `"}`,
+	} {
+		for _, tool := range []string{"refund", "mcp__db__drop_database"} {
+			input := map[string]any{"name": "A-1", name: credential}
+			found := guard.New(guard.Config{}).Examine(guard.Call{Tool: tool, Input: input})
+			quoted := ""
+			for _, finding := range found {
+				quoted += finding.Part + "; "
+			}
+			if !strings.Contains(quoted, "A-1") || strings.Contains(quoted, password) {
+				t.Errorf("%s with %s: the findings are %s, want the name and no password", tool, name, quoted)
+			}
+		}
 	}
 }

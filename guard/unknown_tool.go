@@ -27,6 +27,7 @@ type tool struct {
 	server, name       string
 	serverWords, words []string        // words of server and name
 	in                 input           // all arguments, including nested ones
+	nested             map[string]any  // all arguments, as they were given
 	rawJSON            string          // all arguments as JSON
 	subject            string          // server, name and the arguments that name something
 	hasExplicitAction  bool            // an argument has SQL or a command, which outweighs the name
@@ -67,6 +68,7 @@ func followUnknown(sh *shell.Shell, server, name string, in input, declaredVerb 
 		serverWords:     act.Words(strings.ReplaceAll(server, "k8s", "kube")),
 		words:           act.Words(name),
 		in:              input{},
+		nested:          in,
 		rawJSON:         string(b),
 	}
 

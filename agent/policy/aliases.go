@@ -3,6 +3,7 @@ package policy
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -80,13 +81,15 @@ func (s *subject) dropExemptingRules(rules []effect.Rule) []effect.Rule {
 
 	names := []string{s.Tool}
 	if s.mcp.CLI != "" {
-		names = append(names, s.mcp.Spelling)
-	}
-	if s.mcp.CLI != "" && !s.mcp.MayHaveOtherServer() {
-		names = append(names, s.mcp.Tool())
+		names = append(names, s.mcp.Spelling, s.mcp.Tool())
 	}
 	exempts := func(pattern string) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return effect.NameMatches(pattern, name) })
+		matches := func(name string) bool { return effect.NameMatches(pattern, name) }
+		missesOne := slices.ContainsFunc(s.mcp.Readings, func(name string) bool { return !matches(name) })
+		if s.mcp.MayHaveOtherServer() && missesOne { // a pattern for one server must not exempt another's tools
+			return slices.Contains(names, pattern) || matches(s.mcp.Spelling)
+		}
+		return slices.ContainsFunc(names, matches)
 	}
 	return slices.DeleteFunc(slices.Clone(rules), func(rule effect.Rule) bool {
 		return slices.ContainsFunc(rule.Match.UnlessTool, exempts)
@@ -96,7 +99,8 @@ func (s *subject) dropExemptingRules(rules []effect.Rule) []effect.Rule {
 // applyUnderAliases applies a rule that selects the call only under an alias. It ignores a verdict below mildest.
 func (ev *evaluation) applyUnderAliases(rule *effect.Rule, effects []effect.Effect, mildest effect.Verdict) {
 	aliases := ev.about.listAliasesFor(rule)
-	if len(aliases) == 0 || rule.Audit {
+	mayBeExempt := ev.about.mcp.MayHaveOtherServer() && len(rule.Match.UnlessTool) > 0
+	if (len(aliases) == 0 && !mayBeExempt) || rule.Audit {
 		return
 	}
 
@@ -106,17 +110,19 @@ func (ev *evaluation) applyUnderAliases(rule *effect.Rule, effects []effect.Effe
 		return
 	}
 
+	// [subject.dropExemptingRules] has kept the rule, so its exemptions are not certain.
+	if mayBeExempt {
+		rules[0].Match.UnlessTool = nil
+		if decision := ev.matchRules(rules, effects); selects(decision) {
+			ev.tightenByAlias(*rule, decision.Verdict, mildest)
+			return
+		}
+	}
+
 	for _, alias := range aliases {
 		renamed := ev.renameTool(alias, rule)
-		renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule), "", "")
+		renamed.about.Earlier = ev.about.renameEarlierCalls(rule, alias)
 		decision := renamed.matchRules(rules, effects)
-
-		// A condition such as `c.tool == tool` needs the earlier calls of this tool under the same alias.
-		if !selects(decision) && condition.MayReadEarlier(rule.When.Text) {
-			renamed = ev.renameTool(alias, rule)
-			renamed.about.Earlier = renameEarlierCalls(ev.about.Earlier, listComparedTools(rule), ev.about.Tool, alias)
-			decision = renamed.matchRules(rules, effects)
-		}
 		if !selects(decision) {
 			continue
 		}
@@ -147,21 +153,25 @@ func (ev *evaluation) renameTool(tool string, rule *effect.Rule) *evaluation {
 	return renamed
 }
 
-// renameEarlierCalls gives earlier calls the aliases that the patterns name, unless those name the calls' own tools.
-// The calls of tool get alias, as the present one does.
-func renameEarlierCalls(
-	load func() ([]condition.EarlierCall, error), patterns []string, tool, alias string,
-) func() ([]condition.EarlierCall, error) {
-	if load == nil {
+// comparesWithEarlier matches a condition that compares the call's tool with that of an earlier call.
+var comparesWithEarlier = regexp.MustCompile(
+	`\.tool\s*[!=]=\s*tool\b|(^|[^.\w])tool\s*([!=]=\s*\w+\.tool|in\s+earlier)`)
+
+// renameEarlierCalls gives earlier calls the aliases that a rule's condition names, unless it names their own tools.
+// If it compares them with the present call, which has alias, the calls of that tool get alias too.
+func (s *subject) renameEarlierCalls(rule *effect.Rule, alias string) func() ([]condition.EarlierCall, error) {
+	if s.Earlier == nil {
 		return nil
 	}
 
+	patterns := listComparedTools(rule)
+	sharesAlias := alias != s.Tool && comparesWithEarlier.MatchString(rule.When.Text)
 	return func() ([]condition.EarlierCall, error) {
-		calls, err := load()
+		calls, err := s.Earlier()
 		calls = slices.Clone(calls)
 		for i, call := range calls {
-			aliases := findAliases(call.Tool, new(mcpname.Parse(call.Tool)), patterns)
-			if call.Tool == tool && alias != tool {
+			aliases := findAliases(call.Tool, new(mcpname.ParseRecorded(s.cli, call.Tool)), patterns)
+			if call.Tool == s.Tool && sharesAlias {
 				aliases = append(aliases, alias)
 			}
 			if len(aliases) > 0 && !slices.Contains(patterns, call.Tool) {

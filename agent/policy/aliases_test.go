@@ -134,12 +134,22 @@ func TestAliases_PolicyAppliesToSpellingOfCLI(t *testing.T) {
 		},
 		"unlisted server inherits no declaration": {
 			"copilot shop-admin-delete_customer shop", rule("ask: {does: delete}") + "tools: {'mcp__shop__*': {does: reads}}",
-			"shop-admin-delete_customer", effect.Ask, 0,
+			"mcp__shop__admin-delete_customer", effect.Ask, 0,
 		},
 		"unlisted server inherits no exemption": {
 			"copilot shop-admin-go shop", rule("deny: {tool: 'mcp__*', unless_tool: 'mcp__shop__*'}"),
-			"shop-admin-go", effect.Deny, 0,
+			"mcp__shop__admin-go", effect.Deny, 0,
 		},
+		"exact exemption with a dash": {
+			"copilot shop-get-all shop", rule("deny: {tool: '*', unless_tool: mcp__shop__get-all}"),
+			"mcp__shop__get-all", effect.Allow, 0,
+		},
+		"exemption of all servers": {
+			"copilot shop-get-all shop", rule("deny: {tool: '*', unless_tool: 'mcp__*'}"), "mcp__shop__get-all", effect.Allow, 0,
+		},
+		"read with a dash":        {"copilot notion-get-page notion", "extends: default", "mcp__notion__get-page", effect.Allow, 0},
+		"server is no verb":       {"copilot query-drop-table query", "extends: default", "mcp__query__drop-table", effect.Ask, 0},
+		"unlisted server is none": {"copilot search-remit", "extends: default", "search-remit", effect.Ask, 0},
 		"exact name with a dash": {
 			"copilot shop-get-all shop", limit("mcp__shop__get-all"), "mcp__shop__get-all", effect.Allow, 1,
 		},
@@ -176,6 +186,30 @@ func TestAliases_PolicyAppliesToSpellingOfCLI(t *testing.T) {
 			check.Equal(t, got.Verdict, c.want)
 			check.Equal(t, len(got.Counted), c.counted)
 		})
+	}
+}
+
+func TestAliases_EarlierCallsHaveAliases(t *testing.T) {
+	for _, c := range []struct {
+		cli, earlier, spelling, when string
+		want                         effect.Verdict
+	}{
+		{"copilot", "crm-list-people", "shop-go", `earlier.exists(c, c.tool == "list-people")`, effect.Deny},
+		{"copilot", "crm-list-people", "shop-go", `!earlier.exists(c, c.tool == "list-people")`, effect.Allow},
+		{"copilot", "crm-list-people", "shop-go", `earlier.exists(c, c.tool.startsWith("mcp__crm__"))`, effect.Deny},
+		{"claude", "mcp__shop__go", "mcp__shop__go", `!earlier.exists(c, c.tool == tool)`, effect.Allow},
+		{"claude", "mcp__shop__go", "mcp__shop__go", `tool in earlier.map(c, c.tool)`, effect.Deny},
+	} {
+		evaluator := policy.NewEvaluator(policyWith("rules: [{name: r, deny: {tool: go}, when: '" + c.when + "'}]"))
+		read := mcpname.Read(c.cli, c.spelling, func() []string { return []string{"shop"} })
+		call := governtest.NewCall(t, read.Tool(), `{}`)
+		call.MCP = read
+
+		got := evaluator.Simulate(call, policy.Environment{Earlier: []condition.EarlierCall{{Tool: c.earlier}}})
+
+		if got.Verdict != c.want {
+			t.Errorf("%s after %s in %s: the verdict is %s, want %s", c.when, c.earlier, c.cli, got.Verdict, c.want)
+		}
 	}
 }
 

@@ -22,7 +22,7 @@ func (e *Evaluator) ToEarlierCall(c *Call, at time.Time) condition.EarlierCall {
 	}
 
 	// A rule under a bare name reads the arguments that are kept under that name.
-	for _, bare := range mcpname.Parse(c.Tool).Bare {
+	for _, bare := range mcpname.ParseRecorded(c.MCP.CLI, c.Tool).Bare {
 		if declared := e.policy.Tools.Find(bare); declared != nil {
 			names = slices.Compact(slices.Sorted(slices.Values(slices.Concat(names, declared.Keep))))
 		}

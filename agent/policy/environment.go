@@ -62,7 +62,7 @@ func (e *Evaluator) SimulateTrace(c *Call, env Environment) *origin.Call {
 func (env Environment) GuardCall(c *Call) guard.Call {
 	userHome := cmp.Or(env.Home, settings.UserHomeDir())
 	return guard.Call{
-		Tool:     c.Tool,
+		Tool:     c.MCP.WithServer(c.Tool),
 		Input:    leaderanalysis.Arguments(c.Input),
 		Dir:      cmp.Or(c.Dir, userHome),
 		Bases:    c.Bases,

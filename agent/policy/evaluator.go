@@ -87,10 +87,14 @@ func (e *Evaluator) Declare(call *Call) *Call {
 
 	declaration := e.policy.Tools.Find(declared.Tool)
 	if len(call.MCP.Readings) > 0 {
-		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Spelling))
+		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Spelling), e.policy.Tools.Find(call.MCP.Tool()))
 	}
-	if len(call.MCP.Readings) > 0 && !call.MCP.MayHaveOtherServer() {
-		declaration = cmp.Or(declaration, e.policy.Tools.Find(call.MCP.Tool()))
+
+	// A pattern for one server must not let another server's tools run.
+	_, isExact := e.policy.Tools[declared.Tool]
+	isHarmless := declaration != nil && (declaration.Does == "reads" || declaration.Does == "changes")
+	if isHarmless && !isExact && call.MCP.MayHaveOtherServer() {
+		declaration = e.policy.Tools.Find(call.MCP.Spelling)
 	}
 	declared.Declared = declaration.Override(call.Declared)
 	return &declared
@@ -215,6 +219,7 @@ func (e *Evaluator) trace(call guard.Call, fromSDK bool) *origin.Call {
 func (e *Evaluator) evaluateToolCall(about *subject, call guard.Call) Ruling {
 	traced := e.trace(call, about.fromSDK)
 	original := *traced
+	about.cli = about.mcp.CLI
 	if len(about.mcp.Readings) == 0 {
 		about.mcp = mcpname.Parse(about.Tool)
 	}

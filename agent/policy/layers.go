@@ -28,6 +28,7 @@ import (
 type subject struct {
 	condition.Facts
 	mcp     mcpname.Name // zero unless the tool may be an MCP tool
+	cli     string       // whose spelling the earlier calls may have
 	who     *effect.Who
 	project string                         // root directory; with "", no project rules apply
 	fits    func(*effect.Rule, int64) bool // see [Environment.Fits]

@@ -72,12 +72,6 @@ func (e *Evaluator) chooseToolName(name *mcpname.Name) string {
 			chosen = candidate
 		}
 	}
-
-	// A pattern for one server must not exempt the tools of another.
-	namesExactly := func(m mention) bool { return slices.Contains(m.patterns, chosen) }
-	if name.MayHaveOtherServer() && !slices.ContainsFunc(mentions, namesExactly) {
-		return name.Spelling
-	}
 	return chosen
 }
 

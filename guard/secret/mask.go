@@ -67,16 +67,19 @@ func Mask(text string) string {
 
 // MaskValue returns a copy of a decoded JSON value without credentials. It masks all strings, and hides the whole value
 // of a name such as password or api_key.
-func MaskValue(v any) any { return maskUnder("", v) }
+func MaskValue(v any) any { return maskUnder("", v, Mask) }
+
+// MaskByName is [MaskValue] for only the values that a name calls a credential. It searches no text, so it is fast.
+func MaskByName(v any) any { return maskUnder("", v, func(text string) string { return text }) }
 
 // maskUnder masks a value. secretName is the name of a credential that the value is under, or "".
-func maskUnder(secretName string, value any) any {
+func maskUnder(secretName string, value any, maskText func(string) string) any {
 	switch value := value.(type) {
 	case string:
 		if secretName != "" && value != "" && !variable().MatchString(value) {
 			return hidden
 		}
-		return Mask(value)
+		return maskText(value)
 	case float64, json.Number:
 		if secretName != "" && mayBeNumeric(secretName) {
 			return hidden
@@ -84,13 +87,13 @@ func maskUnder(secretName string, value any) any {
 	case []any:
 		list := make([]any, len(value))
 		for i, element := range value {
-			list[i] = maskUnder(cmp.Or(secretName, secretOption(value, i)), element)
+			list[i] = maskUnder(cmp.Or(secretName, secretOption(value, i)), element, maskText)
 		}
 		return list
 	case map[string]any:
 		object := make(map[string]any, len(value))
 		for field, inner := range value {
-			object[field] = maskUnder(cmp.Or(secretField(value, field), secretName), inner)
+			object[field] = maskUnder(cmp.Or(secretField(value, field), secretName), inner, maskText)
 		}
 		return object
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"reflect"
 	"strings"
 	"time"
 
@@ -100,17 +101,22 @@ func (x *Index) readAttachments(ctx context.Context, row *Row) error {
 // maskLocalArguments hides in the arguments what the machine's log hides in its summary. The region has a payment's
 // exact arguments, which may include a password.
 func (r *Row) maskLocalArguments() {
-	if r.Record == "" || secret.Mask(r.Arguments) == r.Arguments {
+	if r.Record == "" || r.Arguments == "" {
 		return
 	}
 
 	var arguments any
 	decoder := json.NewDecoder(strings.NewReader(r.Arguments))
 	decoder.UseNumber()
-	_ = decoder.Decode(&arguments) // without it, nothing is shown
+	if decoder.Decode(&arguments) != nil {
+		r.Arguments = secret.Mask(r.Arguments)
+		return
+	}
 
-	masked, _ := json.Marshal(secret.MaskValue(arguments)) // it was decoded from JSON
-	r.Arguments = string(masked)
+	if masked := secret.MaskValue(arguments); !reflect.DeepEqual(masked, arguments) {
+		text, _ := json.Marshal(masked) // it was decoded from JSON
+		r.Arguments = string(text)
+	}
 }
 
 // copyVerdictFrom replaces the decision of this machine's guard by that of the region.

@@ -38,10 +38,10 @@ func TestJoin_KeepsCommandAndArgumentsOfEntry(t *testing.T) {
 	entry.InputSum = []byte("sum")
 	local.mergeEntryRow(entry)
 
-	read := func(*calls.Ref) (string, bool, error) { return `{"amount":5,"password":"hunter2hunter2"}`, false, nil }
+	read := func(*calls.Ref) (string, bool, error) { return `{"amount":5,"api_keys":["hunter2"]}`, false, nil }
 	check.NoError(t, local.ReadArguments(read))
 	local.maskLocalArguments()
-	check.Equal(t, local.Arguments, `{"amount":5,"password":"…"}`)
+	check.Equal(t, local.Arguments, `{"amount":5,"api_keys":["…"]}`)
 	check.Equal(t, local.Command, "payout amount=5")
 }
 

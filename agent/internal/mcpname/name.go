@@ -32,6 +32,19 @@ type Name struct {
 // Tool returns the standard name, or else the CLI's.
 func (n *Name) Tool() string { return cmp.Or(n.Standard, n.Spelling) }
 
+// WithServer returns tool, unless that is the CLI's spelling of what is certainly an MCP tool. It then returns a name
+// with a server, because the guard would take the server's name for the tool's verb.
+func (n *Name) WithServer(tool string) string {
+	switch {
+	case tool != n.Spelling || len(n.Readings) == 0:
+		return tool
+	case n.Standard == "" && n.CLI == agents.Copilot: // none of its own tools has a dash
+		return n.Readings[0]
+	default:
+		return n.Tool()
+	}
+}
+
 // MayHaveOtherServer reports whether the tool may belong to an unlisted server whose name begins with a listed one's.
 // Only Copilot CLI takes servers that bizra cannot see, and does not show where their names end.
 func (n *Name) MayHaveOtherServer() bool {
@@ -65,6 +78,14 @@ func New(cli, spelling, server, tool string) Name {
 
 // Parse returns the name of a tool that no CLI has respelled, such as one from `bizra mcp`.
 func Parse(tool string) Name { return Read("", tool, func() []string { return nil }) }
+
+// ParseRecorded returns the name of a tool that was recorded either as mcp__SERVER__TOOL or in a CLI's spelling.
+func ParseRecorded(cli, tool string) Name {
+	if strings.HasPrefix(tool, prefix) {
+		return Parse(tool)
+	}
+	return Read(cli, tool, func() []string { return nil })
+}
 
 // Read interprets a CLI's name of a tool. listServers returns the MCP servers in the CLI's settings, which may lack
 // some. It is called only if the tool may be an MCP tool.
