@@ -153,19 +153,18 @@ func (ev *evaluation) renameTool(tool string, rule *effect.Rule) *evaluation {
 	return renamed
 }
 
-// comparesWithEarlier matches a condition that compares the call's tool with that of an earlier call.
-var comparesWithEarlier = regexp.MustCompile(
-	`\.tool\s*[!=]=\s*tool\b|(^|[^.\w])tool\s*([!=]=\s*\w+\.tool|in\s+earlier)`)
+// toolVariable matches the variable tool in a condition, but not the field of an earlier call.
+var toolVariable = regexp.MustCompile(`(^|[^.\w"'])tool\b`)
 
 // renameEarlierCalls gives earlier calls the aliases that a rule's condition names, unless it names their own tools.
-// If it compares them with the present call, which has alias, the calls of that tool get alias too.
+// If it may compare them with the present call, which has alias, the calls of that tool get alias too.
 func (s *subject) renameEarlierCalls(rule *effect.Rule, alias string) func() ([]condition.EarlierCall, error) {
 	if s.Earlier == nil {
 		return nil
 	}
 
 	patterns := listComparedTools(rule)
-	sharesAlias := alias != s.Tool && comparesWithEarlier.MatchString(rule.When.Text)
+	sharesAlias := alias != s.Tool && toolVariable.MatchString(rule.When.Text)
 	return func() ([]condition.EarlierCall, error) {
 		calls, err := s.Earlier()
 		calls = slices.Clone(calls)

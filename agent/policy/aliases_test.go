@@ -149,6 +149,7 @@ func TestAliases_PolicyAppliesToSpellingOfCLI(t *testing.T) {
 		},
 		"read with a dash":        {"copilot notion-get-page notion", "extends: default", "mcp__notion__get-page", effect.Allow, 0},
 		"server is no verb":       {"copilot query-drop-table query", "extends: default", "mcp__query__drop-table", effect.Ask, 0},
+		"nor is a part of it":     {"copilot my-search-remit", "extends: default", "my-search-remit", effect.Ask, 0},
 		"unlisted server is none": {"copilot search-remit", "extends: default", "search-remit", effect.Ask, 0},
 		"exact name with a dash": {
 			"copilot shop-get-all shop", limit("mcp__shop__get-all"), "mcp__shop__get-all", effect.Allow, 1,
@@ -189,6 +190,14 @@ func TestAliases_PolicyAppliesToSpellingOfCLI(t *testing.T) {
 	}
 }
 
+func TestAliases_PatternKeepsArgumentsOfToolWithDash(t *testing.T) {
+	evaluator := policy.NewEvaluator(policyWith("tools: {'mcp__shop__*': {does: changes, keep: [order]}}"))
+	call := governtest.NewCall(t, "mcp__shop__get-label", `{"order":1}`)
+	call.MCP = mcpname.Read("copilot", "shop-get-label", func() []string { return []string{"shop"} })
+
+	check.Equal(t, evaluator.ToEarlierCall(call, time.Time{}).Args.Canonical(), `{"order":1}`)
+}
+
 func TestAliases_EarlierCallsHaveAliases(t *testing.T) {
 	for _, c := range []struct {
 		cli, earlier, spelling, when string
@@ -198,6 +207,7 @@ func TestAliases_EarlierCallsHaveAliases(t *testing.T) {
 		{"copilot", "crm-list-people", "shop-go", `!earlier.exists(c, c.tool == "list-people")`, effect.Allow},
 		{"copilot", "crm-list-people", "shop-go", `earlier.exists(c, c.tool.startsWith("mcp__crm__"))`, effect.Deny},
 		{"claude", "mcp__shop__go", "mcp__shop__go", `!earlier.exists(c, c.tool == tool)`, effect.Allow},
+		{"claude", "mcp__shop__go", "mcp__shop__go", `earlier.exists(c, c.tool in [tool, "cancel"])`, effect.Deny},
 		{"claude", "mcp__shop__go", "mcp__shop__go", `tool in earlier.map(c, c.tool)`, effect.Deny},
 	} {
 		evaluator := policy.NewEvaluator(policyWith("rules: [{name: r, deny: {tool: go}, when: '" + c.when + "'}]"))

@@ -21,9 +21,10 @@ func (e *Evaluator) ToEarlierCall(c *Call, at time.Time) condition.EarlierCall {
 		names = c.Declared.Keep
 	}
 
-	// A rule under a bare name reads the arguments that are kept under that name.
-	for _, bare := range mcpname.ParseRecorded(c.MCP.CLI, c.Tool).Bare {
-		if declared := e.policy.Tools.Find(bare); declared != nil {
+	// A rule under a bare name reads the arguments that are kept under that name. A pattern keeps them even if
+	// [Evaluator.Declare] has not applied it.
+	for _, tool := range append(mcpname.ParseRecorded(c.MCP.CLI, c.Tool).Bare, c.Tool) {
+		if declared := e.policy.Tools.Find(tool); declared != nil {
 			names = slices.Compact(slices.Sorted(slices.Values(slices.Concat(names, declared.Keep))))
 		}
 	}

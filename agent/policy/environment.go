@@ -70,7 +70,7 @@ func (env Environment) GuardCall(c *Call) guard.Call {
 		Home:     userHome,
 		Project:  cmp.Or(env.Project, settings.ProjectOf(c.Dir)),
 		Declared: c.Declared,
-		Writes:   c.Writes,
+		Writes:   c.Writes || (c.Declared == nil && c.MCP.HidesVerb()),
 		Destroys: c.Destroys,
 		Own:      env.BizraHome,
 		View:     env.View,

@@ -45,6 +45,11 @@ func (n *Name) WithServer(tool string) string {
 	}
 }
 
+// HidesVerb reports whether the tool is certainly an MCP tool, but its own name may begin at several places.
+func (n *Name) HidesVerb() bool {
+	return n.Standard == "" && n.CLI == agents.Copilot && strings.Count(n.Spelling, "-") > 1
+}
+
 // MayHaveOtherServer reports whether the tool may belong to an unlisted server whose name begins with a listed one's.
 // Only Copilot CLI takes servers that bizra cannot see, and does not show where their names end.
 func (n *Name) MayHaveOtherServer() bool {
