@@ -126,11 +126,11 @@ type Index struct {
 
 // Open opens the index in a file. It migrates an older version, and rebuilds a file that is missing or damaged.
 func Open(ctx context.Context, path string) (*Index, error) {
-	db, err := sqlindex.Open(path, busyTimeout)
+	connector, err := sqlindex.NewConnector(path, busyTimeout)
 	if err != nil {
 		return nil, err
 	}
-	return newIndex(ctx, path, db)
+	return newIndex(ctx, path, sql.OpenDB(lockingConnector{connector, path}))
 }
 
 // OpenInMemory returns an empty index without a file.

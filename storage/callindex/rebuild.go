@@ -3,6 +3,7 @@ package callindex
 import (
 	"bytes"
 	"context"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 
@@ -13,6 +14,8 @@ import (
 
 // The next use of a damaged file sets it aside, and creates a new one. That begins with the intact calls of the
 // machine's log, because a workstation has its older commands nowhere else. All other rows come from the sources again.
+
+const suffixLock = "-lock"
 
 // ErrDamaged indicates a damaged index. Its next use rebuilds it.
 var ErrDamaged = errors.New("the call index was damaged and is being rebuilt: try again in a moment")
@@ -58,11 +61,12 @@ func (x *Index) open(ctx context.Context) (err error) {
 
 func (x *Index) openOrRebuild(ctx context.Context) (err error) {
 	// No other process may use a new file before it has the salvaged calls.
-	lock, err := durable.LockAs(ctx, x.path+"-lock", durable.Exclusive, durable.LockPoll)
+	lock, err := durable.LockAs(ctx, x.path+suffixLock, durable.Exclusive, durable.LockPoll)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
+	ctx = context.WithValue(ctx, hasLockKey{}, true)
 
 	if damage := x.damage.Swap(nil); damage != nil && !x.isFileReplaced() {
 		err = *damage
@@ -85,6 +89,28 @@ func (x *Index) openOrRebuild(ctx context.Context) (err error) {
 		return err
 	}
 	return x.salvage(ctx)
+}
+
+// lockingConnector makes no connection while another process replaces the file. SQLite opens the database and its log
+// one after the other, so it could pair the old one with the new one, and damage that.
+type lockingConnector struct {
+	driver.Connector
+
+	path string
+}
+
+// hasLockKey marks the context of [Index.openOrRebuild].
+type hasLockKey struct{}
+
+func (c lockingConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	if ctx.Value(hasLockKey{}) == nil {
+		lock, err := durable.LockAs(ctx, c.path+suffixLock, durable.Shared, durable.LockPoll)
+		if err != nil {
+			return nil, err
+		}
+		defer lock.Close()
+	}
+	return c.Connector.Connect(ctx)
 }
 
 // RetryRebuilt calls search, which must bring the index up to date and then read it. It calls it again if the index

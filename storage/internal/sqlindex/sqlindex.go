@@ -8,6 +8,7 @@ package sqlindex
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -50,20 +51,33 @@ func IsMissing(path string) bool {
 // Open returns the database in a file, without connecting to it. Each connection uses a write-ahead log, does not sync
 // every commit, and applies the pragmas, such as "secure_delete(1)".
 func Open(path string, pragmas ...string) (*sql.DB, error) {
+	connector, err := NewConnector(path, pragmas...)
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(connector), nil
+}
+
+// NewConnector returns what makes the connections of [Open].
+func NewConnector(path string, pragmas ...string) (driver.Connector, error) {
 	if err := registerVFS(); err != nil {
 		return nil, err
 	}
 
 	settings := []string{"mode=rw&vfs=" + vfsName, "journal_mode(WAL)", "synchronous(NORMAL)"}
-	return open(path, append(settings, pragmas...))
+	return newConnector(path, append(settings, pragmas...))
 }
 
 // OpenUnchecked is [Open] for reading a file without its checksums, to find out whether an earlier release wrote it.
 func OpenUnchecked(path string, pragmas ...string) (*sql.DB, error) {
-	return open(path, append([]string{"mode=ro"}, pragmas...))
+	connector, err := newConnector(path, append([]string{"mode=ro"}, pragmas...))
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(connector), nil
 }
 
-func open(path string, settings []string) (*sql.DB, error) {
+func newConnector(path string, settings []string) (driver.Connector, error) {
 	// SQLite cannot resolve a working directory from another mount namespace, as after `nsenter --wd`. Go uses $PWD.
 	// filepath.Abs would remove "..", which is wrong after a symbolic link.
 	if !filepath.IsAbs(path) {
@@ -73,7 +87,7 @@ func open(path string, settings []string) (*sql.DB, error) {
 		}
 		path = dir + string(filepath.Separator) + path
 	}
-	return sql.Open("sqlite", "file:"+url.PathEscape(path)+"?"+strings.Join(settings, "&_pragma="))
+	return sqlite.NewConnector("file:" + url.PathEscape(path) + "?" + strings.Join(settings, "&_pragma="))
 }
 
 // Conn is a [*sql.Conn], or a [*sql.DB] with a single connection.
