@@ -2,6 +2,8 @@ package guard
 
 import (
 	"fmt"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -28,6 +30,11 @@ func IsMemoryTool(tool string) bool {
 // followMemory reports the effects of a call to one of bizra's memory tools, which only store or search for their
 // arguments. It returns false, and reports nothing, for any other call.
 func followMemory(sh *shell.Shell, tool string, in input) bool {
+	if verb, isStore := parseMemoryStore(tool, in); isStore {
+		sh.SetPart(tool)
+		report(sh, verb, effect.Memory, effect.Local, false, "")
+		return true
+	}
 	if !IsMemoryTool(tool) {
 		return false
 	}
@@ -59,4 +66,24 @@ func followMemory(sh *shell.Shell, tool string, in input) bool {
 		report(sh, effect.Delete, effect.Memory, effect.Local, false, "")
 	}
 	return true
+}
+
+// parseMemoryStore returns what a call of Anthropic's tool memory does. Its paths begin with /memories, but name the
+// application's own store instead of files.
+func parseMemoryStore(tool string, in input) (verb effect.Verb, isStore bool) {
+	paths := slices.Concat(in.list("path"), in.list("old_path"), in.list("new_path"))
+	leavesStore := func(name string) bool { return !strings.HasPrefix(path.Clean(name)+"/", "/memories/") }
+	if tool != "memory" || len(paths) == 0 || slices.ContainsFunc(paths, leavesStore) {
+		return "", false
+	}
+
+	switch in.text("command") {
+	case "view":
+		return effect.Read, true
+	case "delete":
+		return effect.Delete, true
+	case "create", "str_replace", "insert", "rename":
+		return effect.Write, true
+	}
+	return "", false
 }

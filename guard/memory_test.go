@@ -24,3 +24,13 @@ func TestMemoryTool_NeedsItsNameAndArguments(t *testing.T) {
 		}
 	}
 }
+
+func TestMemoryTool_OfAnthropicWritesNoFiles(t *testing.T) {
+	isMemoryEffect := func(f guard.Finding) bool { return f.What == effect.Memory }
+	for path, want := range map[string]bool{"/memories/a.md": true, "/memories/../etc/passwd": false, "/etc/passwd": false} {
+		found := guard.New(guard.Config{}).Examine(guard.Call{Tool: "memory", Input: map[string]any{"command": "create", "path": path}})
+		if got := len(found) == 1 && isMemoryEffect(found[0]); got != want {
+			t.Errorf("%s: the findings %v are only a memory effect: %v, want %v", path, found, got, want)
+		}
+	}
+}

@@ -57,13 +57,14 @@ func explainDeclaration(call Call) string {
 func isUndeclared(call Call) bool {
 	server, name := splitToolName(call.Tool)
 	declared := call.Declared
+	_, isMemoryStore := parseMemoryStore(call.Tool, call.Input)
 
 	switch {
 	case call.Described, declared != nil && (declared.Does != "" || len(declared.Arguments) > 0):
 		return false
 	case call.Destroys: // it already requires approval, and a second rule would end its standing approvals
 		return false
-	case isKnownByArguments(call), IsMemoryTool(call.Tool):
+	case isKnownByArguments(call), IsMemoryTool(call.Tool), isMemoryStore:
 		return false
 	case server == "" && isOwnTool(call, name):
 		return false

@@ -3,9 +3,9 @@ package gateway
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -15,10 +15,7 @@ import (
 	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
-	"github.com/bizra/bizra/guard/secret"
 )
-
-const errorBytesMax = 1 << 20 // of a backend's error
 
 // failure says why a target gave no response. The client has received nothing yet.
 type failure struct {
@@ -27,6 +24,9 @@ type failure struct {
 	header http.Header // with body, the backend's own error; nil if it sent none
 	body   []byte
 	proof  string
+
+	isDown    bool // the backend is unreachable or overloaded, or a rule forbids it
+	isInvalid bool // the backend has responded, and may charge for each retry, but bizra cannot pass that on
 }
 
 // findTargets returns where a request may go, in the order in which to try.
@@ -76,7 +76,12 @@ func (g *gateway) tryTargets(ex *exchange) {
 
 	var reasons []string
 	var shown *failure
+	farthest := models.Pool
 	for _, t := range targets {
+		if models.IsFarther(t.Backend.Tier, farthest) {
+			continue
+		}
+
 		t.Why = strings.Join(append([]string{t.Why}, reasons...), "; ")
 		f := g.tryTarget(ex, &t)
 		if f == nil {
@@ -91,7 +96,12 @@ func (g *gateway) tryTargets(ex *exchange) {
 			shown = f
 		}
 
-		// The client must correct such a request. Sending it on would hide that, and show the prompt to a farther tier.
+		// A mistake in the request or in models.yaml must not show the prompt to a less private tier.
+		if !f.isDown {
+			farthest = t.Backend.Tier
+		}
+
+		// The client must correct such a request, and sending it on would hide that.
 		badRequest := f.header != nil && slices.Contains([]int{400, 413, 422}, f.status)
 		if badRequest || ex.r.Context().Err() != nil {
 			break
@@ -113,6 +123,9 @@ func reportFailure(ex *exchange, shown *failure, unusable []models.Skipped, reas
 		if down && !ex.request.Pinned { // a retry may reach it
 			shown.status = http.StatusBadGateway
 		}
+		if shown.isInvalid {
+			ex.w.Header().Set("X-Should-Retry", "false")
+		}
 		ex.refuse(shown.status, "%s", strings.Join(append(skipped, reasons...), "; "))
 		return
 	}
@@ -129,8 +142,15 @@ func (x *exchange) writeResponse(status int, h http.Header, body []byte) {
 // tryTarget evaluates, sends and records a request to one target. It returns nil if the client has received a response,
 // or a part of one.
 func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
+	ctx := ex.r.Context()
+	if ex.isBilled(t) {
+		var cancel context.CancelFunc
+		ctx, cancel = outliveClient(ctx)
+		defer cancel()
+	}
+
 	request := ex.request.WithModel(t.Model)
-	out, keys, err := g.buildBackendRequest(ex, t, request)
+	out, keys, err := g.buildBackendRequest(ctx, ex, t, request)
 	if err != nil {
 		return &failure{status: http.StatusForbidden, reason: err.Error()}
 	}
@@ -138,7 +158,7 @@ func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
 	call := describeModelCall(ex, t, request)
 	ticket, d := g.meter.Before(ex.r.Context(), call)
 	if ticket == nil {
-		return &failure{status: http.StatusForbidden, reason: d.Message(), proof: d.Record}
+		return &failure{status: http.StatusForbidden, reason: d.Message(), proof: d.Record, isDown: true}
 	}
 
 	var response modelcall.Response
@@ -147,7 +167,8 @@ func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
 	defer func() { _ = g.meter.After(ex.r.Context(), ticket, response) }()
 
 	ex.w.Header().Set(HeaderProof, ticket.ID)
-	failed := g.send(ex, t, out, request, &response)
+	request.MaskError = func(text []byte) []byte { return maskKeys(text, keys) }
+	failed := g.sendAskingForUsage(ex, t, backendRequest{out, request}, &response)
 	if ex.free != "" { // a stored response repeats the counts that were recorded when it was made
 		response = modelcall.Response{Body: response.Body, Interrupted: response.Interrupted}
 	}
@@ -156,31 +177,18 @@ func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
 		clampUsage(&response, call.InputMax, call.OutputMax)
 	}
 
+	response.Body = maskKeys(response.Body, keys)
 	if failed == nil {
-		// An error in a stream may quote the key.
-		for _, key := range keys {
-			response.Body = bytes.ReplaceAll(response.Body, []byte(key), []byte("[key]"))
-		}
 		return nil
 	}
 
-	// Providers quote a key that they refuse.
-	for _, key := range keys {
-		failed.body = bytes.ReplaceAll(failed.body, []byte(key), []byte("[key]"))
-		failed.reason = strings.ReplaceAll(failed.reason, key, "[key]")
-	}
-
+	failed.body = maskKeys(failed.body, keys)
+	failed.reason = string(maskKeys([]byte(failed.reason), keys))
 	failed.proof = ticket.ID
-	response.Error = failed.reason
-	response.Body = failed.body
-	if ex.r.Context().Err() != nil && failed.header == nil {
-		// The client has left, but the backend has probably read the prompt, and charges for it.
-		response.Error = ""
-		response.Interrupted = true
-		response.Estimated = true
-		response.InputTokens = cmp.Or(response.InputTokens, min(request.EstimatedInput(), call.InputMax))
+	if !response.Interrupted {
+		response.Error = failed.reason
+		response.Body = failed.body
 	}
-
 	return failed
 }
 
@@ -223,99 +231,12 @@ func describeModelCall(ex *exchange, t *models.Target, request *dialect.Request)
 	return call
 }
 
-// send sends a request and relays its response, which it describes in recorded.
-func (g *gateway) send(
-	ex *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *modelcall.Response,
-) *failure {
-	response, err := t.Transport.RoundTrip(out)
-	if err != nil {
-		return &failure{status: http.StatusBadGateway, reason: "failed to connect: " + secret.Mask(err.Error())}
-	}
-	defer response.Body.Close()
-
-	plain, err := decode(response.Header, response.Body)
-	if err != nil {
-		return &failure{status: http.StatusBadGateway, reason: "failed to read the response: " + err.Error()}
-	}
-	defer plain.Close()
-
-	response.Body = plain
-	response.Header = filterHeaders(response.Header, "Content-Type", "Retry-After", "X-Should-Retry", "Request-Id",
-		"X-Request-Id", "X-Ratelimit-", "Anthropic-", "Openai-", "X-Codex-")
-
-	switch status := response.StatusCode; {
-	case status >= http.StatusBadRequest:
-		return readFailure(response, t, ex.api)
-	case ex.noCalls && status >= http.StatusOK && status < http.StatusMultipleChoices:
-		return ex.passUnparsed(response, recorded)
-	case status != http.StatusOK:
-		// A redirect is not passed on, because the client would follow it with its token.
-		return &failure{
-			status: http.StatusBadGateway,
-			reason: fmt.Sprintf("unexpected response with status %d: check the backend's url", status),
-		}
-	}
-
-	a, err := dialect.Relay(ex.w, response, request, g.newEvaluator(ex))
-	*recorded = modelcall.Response{
-		Body:         a.Body,
-		InputTokens:  a.Input,
-		CachedTokens: a.Cached,
-		OutputTokens: a.Output,
-		Extras:       a.Extras,
-		Estimated:    a.Estimated,
-		FirstToken:   a.FirstToken,
-		Interrupted:  a.Started && (err != nil || !a.Complete),
-		Truncated:    a.Truncated || a.PromptCut || t.MayHaveCut(request.TextBytes(), a.Input+a.Cached),
-		BadArguments: a.InvalidCalls > 0,
-	}
-
-	// Once the client has a part of the response, no other target can be tried.
-	if a.Started || err == nil {
-		ex.started = ex.started || a.Started
-		return nil
-	}
-
-	f := &failure{status: http.StatusBadGateway, reason: err.Error(), body: a.Failure}
-	if a.Failure != nil {
-		f.header = http.Header{"Content-Type": {"application/json"}}
-	}
-	return f
-}
-
-// readFailure returns the failure for a backend's response with an error status.
-func readFailure(response *http.Response, t *models.Target, api dialect.API) *failure {
-	status := response.StatusCode
-	body, _ := io.ReadAll(io.LimitReader(response.Body, errorBytesMax)) // the status says enough
-
-	// Don't retry without /v1: the backend may have acted on the request despite the 404.
-	lacksPath := status == http.StatusNotFound && !bytes.Contains(body, []byte(`"error"`))
-	if lacksPath && t.Backend.AssumesVersion(string(api)) {
-		const advice = "check the url in models.yaml, or add `api_at_root: true` if the API is not under /v1"
-		return &failure{status: status, reason: "status 404: " + advice, body: body}
-	}
-	return &failure{status: status, reason: fmt.Sprint("status ", status), header: response.Header, body: body}
-}
-
-// passUnparsed passes on a reply that is not a model's response.
-func (x *exchange) passUnparsed(response *http.Response, recorded *modelcall.Response) *failure {
-	body, err := io.ReadAll(io.LimitReader(response.Body, bodyBytesMax+1))
-	if err != nil || len(body) > bodyBytesMax {
-		reason := fmt.Sprintf("the response was interrupted or exceeds the limit of %d MiB", bodyBytesMax>>20)
-		return &failure{status: http.StatusBadGateway, reason: reason}
-	}
-
-	recorded.Body = body
-	x.writeResponse(response.StatusCode, response.Header, body)
-	return nil
-}
-
 // buildBackendRequest returns the request to a backend, and the credentials in it. Headers pass only if they are
 // listed, because any other may be a credential.
 func (g *gateway) buildBackendRequest(
-	ex *exchange, t *models.Target, request *dialect.Request,
+	ctx context.Context, ex *exchange, t *models.Target, request *dialect.Request,
 ) (out *http.Request, keys []string, err error) {
-	ctx, err := g.contextFor(ex, t)
+	ctx, err = g.contextFor(ctx, ex, t)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -18,7 +18,7 @@ import (
 
 const streamField = `"stream":true,`
 
-func TestForward_FallsBackOnlyBeforeFirstToken(t *testing.T) {
+func TestForward_FallsBackOnlyBeforeResponse(t *testing.T) {
 	const whole = streamStart + streamFirstToken + streamEnd
 	for name, c := range map[string]struct {
 		first     http.HandlerFunc
@@ -27,7 +27,6 @@ func TestForward_FallsBackOnlyBeforeFirstToken(t *testing.T) {
 		"a status":                    {respondWith(529, `{"type":"error"}`), true},
 		"a limit":                     {respondWith(429, `{"type":"error"}`), true},
 		"a lost connection":           {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, true},
-		"an error after the opening":  {streamEvents(streamStart + streamOverloaded), true},
 		"an error after a token":      {streamEvents(streamStart + streamFirstToken + streamOverloaded), false},
 		"a stream that ends too soon": {streamEvents(streamStart + streamFirstToken), false},
 	} {
@@ -324,4 +323,58 @@ func TestForward_SendsRequestOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The alias leads from the edge to a third party.
+func TestForward_FallsBackToLessPrivateTierOnlyIfDown(t *testing.T) {
+	const failed = "event: response.failed\n" +
+		`data: {"type":"response.failed","response":{"error":{"code":"context_length_exceeded"}}}` + "\n\n"
+
+	for name, c := range map[string]struct {
+		own        http.HandlerFunc
+		status     int
+		wantToPool int
+	}{
+		"overloaded":             {respondWith(503, `{"error":"loading"}`), 200, 1},
+		"crashed":                {respondWith(500, `{"error":"out of memory"}`), 200, 1},
+		"a full context window":  {streamEvents(failed), 200, 0},
+		"the same as status 500": {respondWith(500, `{"error":"the request exceeds the context size"}`), 500, 0},
+		"a wrong key":            {respondWith(401, `{"error":"no"}`), 401, 0},
+		"a wrong path":           {respondWith(404, `{"error":"no"}`), 404, 0},
+		"a redirect":             {respondWith(308, ""), 502, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			own, pool := newFakeBackend(t, c.own), newFakeBackend(t, respondWith(200, `{"output":[]}`))
+			h := newHarness(t, `
+backends:
+  own: {tier: edge, url: %q}
+  pool: {tier: pool, url: %q, models: {m: {}}}
+aliases: {both: [own, pool]}`, own.url, pool.url)
+
+			h.expectStatus(c.status, "/v1/responses", `{"model":"both","input":"hello"}`)
+			check.Equal(t, []int{own.requestCount(), pool.requestCount()}, []int{1, c.wantToPool})
+		})
+	}
+}
+
+func TestForward_SendsEventsBeforeFirstToken(t *testing.T) {
+	const opening = streamStart + "event: ping\ndata: {\"type\":\"ping\"}\n\n"
+	h, _, _ := newHangingHarness(t, opening)
+	response, err := h.send(t.Context(), pathMessages, requestBody("m", streamField))
+	noError(t, err)
+	defer response.Body.Close()
+
+	got := make([]byte, len(opening))
+	_, err = io.ReadFull(response.Body, got)
+	noError(t, err)
+	check.Equal(t, string(got), opening)
+}
+
+// Local servers take keys such as "EMPTY", which a model may also say.
+func TestForward_MasksKeyOnlyInErrors(t *testing.T) {
+	says := strings.Replace(streamFirstToken, "hi", backendKey, 1)
+	a := newFakeBackend(t, streamEvents(streamStart+says+strings.Replace(streamOverloaded, "Overloaded", backendKey, 1)))
+
+	text, _ := newFallbackHarness(t, a, a).expectStatus(http.StatusOK, pathMessages, requestBody("a", streamField))
+	check.Equal(t, text, streamStart+says+strings.Replace(streamOverloaded, "Overloaded", "[key]", 1))
 }

@@ -69,7 +69,13 @@ type gateway struct {
 	hidden   hiddenCalls
 	learned  lru.Cache[textKey, struct{}] // see [gateway.reportNewTexts]
 	quota                                 // of all clients
-	quotas   sync.Map                     // of each token that was used, by its path
+	clients  sync.Map                     // a *clientState for each token that was used, by its path
+}
+
+// clientState is what the gateway remembers about a token.
+type clientState struct {
+	quota quota
+	items ownItems
 }
 
 // quota limits the requests under way.
@@ -101,10 +107,11 @@ func newGateway(home *homedir.Home, governor *govern.Governor) *gateway {
 // exchange is one request of a client, and its response.
 type exchange struct {
 	operation
+	*clientState
+
 	w       http.ResponseWriter
 	r       *http.Request
 	token   *Token
-	quota   quota // of the token
 	session string
 	facts   pci.Value // see [policy.Call.Context]
 	request *dialect.Request
@@ -171,8 +178,11 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	own, _ := g.quotas.LoadOrStore(ex.token.path, newQuota(tokenRequestsMax, tokenBytesMax))
-	ex.quota, _ = own.(quota)
+	own, _ := g.clients.LoadOrStore(ex.token.path, &clientState{
+		quota: newQuota(tokenRequestsMax, tokenBytesMax),
+		items: ownItems{path: ex.token.itemsPath()},
+	})
+	ex.clientState, _ = own.(*clientState)
 	if !ex.acquireQuota(ex.quota) {
 		return
 	}
@@ -286,13 +296,16 @@ func (g *gateway) receiveBody(ex *exchange) {
 		ex.refuse(http.StatusRequestEntityTooLarge, "%v", err)
 	case err != nil:
 		ex.refuse(http.StatusBadRequest, "%v", err)
-	case !ex.token.SharedStorage && ex.usesStorage(ex.request):
+	case !ex.token.SharedStorage && ex.usesStorage(ex.request, ex.items.has):
 		ex.refuse(http.StatusForbidden, "the request refers to files, responses or conversations stored on a "+
 			"backend, which are shared by all tokens: send the content inline, "+
 			"or use a token created with --shared-storage")
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
 		netutil.MarkBusy(ex.r)
+		if ex.r.URL.Path == dialect.Responses.Path() { // a compaction repeats IDs that the client has chosen
+			ex.request.OnItem = ex.items.add
+		}
 		g.serveWithHiddenDenials(ex)
 	}
 }

@@ -183,10 +183,13 @@ func TestGateway_RecordsDenialsAfterDisconnect(t *testing.T) {
 		}
 
 		h.tryTargets(x)
-		h.newEvaluator(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"rm -rf ~"}`)}})
+
+		// A call that no client can receive has no record, and is never released.
+		denials := h.newEvaluator(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"ls"}`)}})
+		check.Equal(t, denials, []string{"The client has disconnected."})
 	}
 
-	want := 2*attempts + 1 // the secret also waits for a person, once
+	want := attempts + 1 // the secret also waits for a person, once
 	if s, err := h.home.Status(); err != nil || len(s.Unsent) != want {
 		t.Errorf("the outbox has %d of %d denials (%v)", len(s.Unsent), want, err)
 	}

@@ -98,11 +98,11 @@ func (o operation) readRequest(body []byte) (*dialect.Request, error) {
 }
 
 // usesStorage reports whether a request stores, reads or deletes an object at a backend, or names one in its body.
-func (o operation) usesStorage(request *dialect.Request) bool {
+func (o operation) usesStorage(request *dialect.Request, isOwnItem func(id string) bool) bool {
 	if o.noModel {
 		return o.free != freeModerations // so a new operation whose body is not read needs the permission
 	}
-	return request.NamesStoredObject()
+	return request.NamesStoredObject(isOwnItem)
 }
 
 // hasSecretInURL reports whether a backend would get a secret or the client's token as an id or a parameter. The rules

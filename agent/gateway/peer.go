@@ -30,13 +30,13 @@ func newWallet(home *homedir.Home) *pool.Wallet {
 }
 
 // contextFor returns the context of a request to a target. A peer is called with the agent's own key.
-func (g *gateway) contextFor(x *exchange, t *models.Target) (context.Context, error) {
+func (g *gateway) contextFor(ctx context.Context, x *exchange, t *models.Target) (context.Context, error) {
 	if t.Backend.Peer == "" {
-		return x.r.Context(), nil
+		return ctx, nil
 	}
 	id := g.home.AgentID(x.token.Agent)
 	key, err := g.home.Key(id)
-	return pool.WithCall(x.r.Context(), &pool.Call{
+	return pool.WithCall(ctx, &pool.Call{
 		AgentID: id,
 		Key:     key,
 		KeyFile: g.home.KeyPath(id),

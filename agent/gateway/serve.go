@@ -139,6 +139,7 @@ func (g *gateway) address() string {
 // serve serves a listener until stop is called, which interrupts the responses and waits until they are recorded.
 func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (stop func()) {
 	ctx, interrupt := context.WithCancel(ctx)
+	ctx = context.WithValue(ctx, stoppingKey{}, ctx.Done())
 	conns := netutil.NewConnLimit(connectionsMax, func() {})
 	s := &http.Server{
 		Handler:           g,

@@ -105,6 +105,7 @@ func RevokeToken(home, id string) error {
 
 	for _, t := range ListTokens(home) {
 		if t.ID == id {
+			_ = os.Remove(t.itemsPath()) // it may have none
 			return errors.Join(os.Remove(t.path), durable.SyncDirs(filepath.Dir(t.path)))
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/bizra/bizra/agent/govern"
@@ -83,6 +84,12 @@ func (g *gateway) newEvaluator(ex *exchange) dialect.Evaluator {
 	return func(calls []dialect.ToolCall) []string {
 		ex.reporting.Wait()                          // a new call may have the id of an earlier one
 		ctx := context.WithoutCancel(ex.r.Context()) // a client that hangs up must not keep a call out of the record
+
+		// A client that is gone gets no call, so none may use an approval.
+		if ex.r.Context().Err() != nil {
+			return slices.Repeat([]string{"The client has disconnected."}, len(calls))
+		}
+
 		denials := make([]string, len(calls))
 		size := 0
 		for i, made := range calls {

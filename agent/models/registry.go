@@ -128,8 +128,18 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 	}
 
 	first := targets[0].Backend
+	farthest := Pool
 	targets = slices.DeleteFunc(targets, func(t Target) bool {
-		return api != "" && !t.Backend.supportsAPI(api)
+		if IsFarther(t.Backend.Tier, farthest) {
+			return true
+		}
+
+		// The choice of an API must not show the prompt to a less private tier.
+		lacksAPI := api != "" && !t.Backend.supportsAPI(api)
+		if lacksAPI {
+			farthest = t.Backend.Tier
+		}
+		return lacksAPI
 	})
 	if len(targets) == 0 {
 		return nil, fmt.Errorf("%w for the %s API: %q is on backend %s, which supports only %s, "+
@@ -209,16 +219,26 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 	}), nil
 }
 
-// routeAlias returns the targets of an alias. Each says why earlier choices were skipped, because a typo in one sends
-// prompts to a farther tier.
+// routeAlias returns the targets of an alias. Each says why earlier choices were skipped. After a choice that may have
+// a typo, it leaves out the less private tiers.
 func (r *Registry) routeAlias(
 	ctx context.Context, c *Config, name string, anew bool,
 ) (targets []Target, skipped []Skipped) {
+	farthest := Pool
 	for i, entry := range c.Aliases[name] {
 		backend, model, _ := strings.Cut(entry, "/")
 		b := c.backend(backend)
 		s := r.currentSurvey(ctx, b, anew)
-		switch t, ok := r.buildTarget(b, s, model); {
+		t, ok := r.buildTarget(b, s, model)
+		if !ok && !s.isDown() && !IsFarther(b.Tier, farthest) {
+			farthest = b.Tier
+		}
+
+		switch {
+		case ok && IsFarther(t.Backend.Tier, farthest):
+			skipped = append(skipped, Skipped{
+				Reason: fmt.Sprintf("backend %s is less private, so it gets no prompt until that is corrected", backend),
+			})
 		case ok:
 			earlier, _ := Reasons(skipped)
 			choice := fmt.Sprintf("choice %d of %d for alias %s", i+1, len(c.Aliases[name]), name)
@@ -268,6 +288,16 @@ func (c *Config) backendsByTier() (all []Backend) {
 	}
 	slices.SortFunc(all, func(a, b Backend) int { return cmp.Or(byTier(a, b), cmp.Compare(a.Name, b.Name)) })
 	return all
+}
+
+// IsFarther reports whether a tier is less private than another.
+func IsFarther(tier, than string) bool { return byTier(Backend{Tier: tier}, Backend{Tier: than}) > 0 }
+
+// IsDownStatus reports whether an HTTP status says that a backend is unavailable or overloaded. Any other error may be
+// a mistake in the request or in models.yaml.
+func IsDownStatus(status int) bool {
+	isFault := status >= http.StatusInternalServerError && status != http.StatusNotImplemented
+	return isFault || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
 }
 
 func byTier(a, b Backend) int { return slices.Index(Tiers(), a.Tier) - slices.Index(Tiers(), b.Tier) }

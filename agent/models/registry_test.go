@@ -134,26 +134,31 @@ func TestRoute_ExplainsSkippedAliasChoices(t *testing.T) {
 	n := newFakeNetwork()
 	n.setServer("gpu:8000", nil)
 	r := newTestRegistry(t, t.TempDir(), allTiersConfig+`
-  far: [llama/smoll.gguf, ollama, team/qwen, openai/gpt-mini]
+  near: [llama/smoll.gguf, ollama, team/qwen, llama]
+  far: [llama/smoll.gguf, openai/gpt-mini]
+  spare: [team/qwen, openai/gpt-mini]
   typo: [llama/smoll.gguf]
   down: [team/qwen]`, n)
 	const typo, several = `backend llama does not serve model "smoll.gguf"`, "backend ollama does not serve exactly one model, so the alias must specify one"
-	targets, err := r.Route(t.Context(), "chat", "far")
-	if err != nil || !strings.HasPrefix(targets[0].Why, "choice 4 of 4 for alias far; "+typo+"; "+several+"; backend team is down: ") {
+	const withheld = "backend openai is less private, so it gets no prompt until that is corrected"
+	targets, err := r.Route(t.Context(), "chat", "near")
+	if err != nil || !strings.HasPrefix(targets[0].Why, "choice 4 of 4 for alias near; "+typo+"; "+several+"; backend team is down: ") {
 		t.Errorf("got %+v and %v, want a reason for each earlier choice", targets, err)
 	}
 
 	for name, want := range map[string]string{
-		"typo": "true unknown model in alias typo: " + typo,
-		"down": "false no backend is available for alias down: backend team is down",
+		"typo":  "true unknown model in alias typo: " + typo,
+		"far":   "true unknown model in alias far: " + typo + "; " + withheld,
+		"spare": "pool openai/gpt-mini",
+		"down":  "false no backend is available for alias down: backend team is down",
 	} {
 		if got := describeRoute(t.Context(), r, "chat", name); !strings.HasPrefix(got, want) {
 			t.Errorf("%s gives %s, want %s", name, got, want)
 		}
 	}
 
-	if l, err := r.List(t.Context()); err != nil || fmt.Sprint(l.Faults) != "map[far:["+typo+" "+several+"] typo:["+typo+"]]" {
-		t.Errorf("the listing is %+v and %v, want the faults of far and typo", l, err)
+	if l, err := r.List(t.Context()); err != nil || fmt.Sprint(l.Faults) != "map[far:["+typo+" "+withheld+"] near:["+typo+" "+several+"] typo:["+typo+"]]" {
+		t.Errorf("the listing is %+v and %v, want the faults of far, near and typo", l, err)
 	}
 }
 

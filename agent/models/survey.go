@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
+	"net"
 	"net/http"
 	"path/filepath"
 	"slices"
@@ -288,6 +290,23 @@ func ignoreMissing(err error) error {
 	return err
 }
 
+type statusError int
+
+func (e statusError) Error() string {
+	return fmt.Sprintf("the backend returned %d %s", int(e), http.StatusText(int(e)))
+}
+
+// isDown reports whether the survey has failed for another reason than a wrong URL or key.
+func (s *survey) isDown() bool {
+	if status, isStatus := errors.AsType[statusError](s.err); isStatus {
+		return IsDownStatus(int(status))
+	}
+
+	name, isLookup := errors.AsType[*net.DNSError](s.err)
+	isMisspelled := (isLookup && name.IsNotFound) || errors.Is(s.err, errMissing) || errors.Is(s.err, fs.ErrNotExist)
+	return s.err != nil && !isMisspelled
+}
+
 func (r *Registry) getJSON(ctx context.Context, b Backend, address string, reply any) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
@@ -308,7 +327,7 @@ func (r *Registry) getJSON(ctx context.Context, b Backend, address string, reply
 	case code == http.StatusNotFound, code == http.StatusMethodNotAllowed:
 		return errMissing
 	case code != http.StatusOK: // the body may quote the key
-		return fmt.Errorf("the backend returned %d %s", code, http.StatusText(code))
+		return statusError(code)
 	case err != nil:
 		return err
 	}

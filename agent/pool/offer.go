@@ -117,7 +117,7 @@ func (o *Offer) prepareRequest(api dialect.API, signed *receipt.Receipt) ([]byte
 	case req.NamesURLOrFile() || hasField(all, refersOutside):
 		return nil, refusef(http.StatusBadRequest, "requests to a shared model can't refer to a URL or file: "+
 			"send the content inline")
-	case req.Pinned || req.NamesStoredObject():
+	case req.Pinned || req.NamesStoredObject(func(string) bool { return false }):
 		return nil, refusef(http.StatusBadRequest, "shared models can't continue from content that a backend has "+
 			"stored or signed: start a new conversation")
 	case req.Choices > 1:

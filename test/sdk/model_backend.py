@@ -1,13 +1,14 @@
 """A stand-in backend with the four routes that the gateway serves.
 
 A prompt lists the commands that the model runs with the tool Bash, one in each turn: `RUN[ls] RUN[pwd]`. After the last one, it
-says "All done." `AND[pwd]` adds a call to the turn before it. The model "busy" answers with an error.
+says "All done." `AND[pwd]` adds a call to the turn before it. The model "busy" answers with an error. The models "scripted"
+and "spare" send `Backend.script`.
 """
 
 import json
 import re
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from http.server import BaseHTTPRequestHandler
 from typing import Any, ClassVar
 
@@ -118,6 +119,10 @@ def messages(model: str, calls: Calls) -> tuple[Object, Events]:
     return whole, events()
 
 
+def stream_of(events: Iterable[Object]) -> str:
+    return "".join((f"event: {e['type']}\n" if "type" in e else "") + f"data: {json.dumps(e)}\n\n" for e in events)
+
+
 def next_calls(body: str) -> Calls:
     """Returns the first turn of the prompt's plan whose calls have no results yet."""
     results = len(re.findall(r'"tool_call_id"|"tool_use_id"|"function_call_output"', body))
@@ -131,9 +136,10 @@ def next_calls(body: str) -> Calls:
 
 class Backend(BaseHTTPRequestHandler):
     requests: ClassVar[list[str]] = []  # the bodies
+    script: ClassVar[Object | list[Object]] = {}  # a response, or its events
 
     def do_GET(self) -> None:
-        self.answer(200 if self.path == "/v1/models" else 404, {"data": [{"id": "stand-in"}, {"id": "busy"}]})
+        self.answer(200 if self.path == "/v1/models" else 404, {"data": [{"id": "stand-in"}, {"id": "busy"}, {"id": "scripted"}]})
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"])).decode()
@@ -141,6 +147,8 @@ class Backend(BaseHTTPRequestHandler):
         asked, route = json.loads(body), self.path.partition("?")[0].rpartition("/")[2]
         if asked["model"] == "busy":
             return self.answer(429, {"type": "error", "error": {"type": "rate_limit_error", "message": "Slow down."}})
+        if asked["model"] in ("scripted", "spare"):
+            return self.answer(200, self.script if isinstance(self.script, dict) else stream_of(self.script))
         if route == "embeddings":
             data = [{"object": "embedding", "index": 0, "embedding": [0.5, -1.0]}]
             return self.answer(
@@ -155,8 +163,9 @@ class Backend(BaseHTTPRequestHandler):
             whole["choices"][0]["message"]["content"] = json.dumps({name: of["enum"][-1] for name, of in choices.items()})
         if not asked.get("stream"):
             return self.answer(200, whole)
-        lines = [(f"event: {e['type']}\n" if "type" in e else "") + f"data: {json.dumps(e)}\n\n" for e in events]
-        self.answer(200, "".join(lines) + ("data: [DONE]\n\n" if write is chat else ""))
+        if not asked.get("stream_options", {}).get("include_usage"):
+            events = (event for event in events if event.get("choices") != [])
+        self.answer(200, stream_of(events) + ("data: [DONE]\n\n" if write is chat else ""))
 
     def answer(self, status: int, body: Object | str) -> None:
         self.send_response(status)

@@ -35,38 +35,56 @@ def bizra(*args: Any) -> str:
 
 
 @pytest.fixture(scope="module")
-def gateway() -> Iterator[str]:
+def provider() -> Iterator[str]:
     with ThreadingHTTPServer(("127.0.0.1", 0), Backend) as server:
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
-        backend = {"tier": "edge", "url": f"http://127.0.0.1:{server.server_port}"}
-        backends = {"here": backend, "far": backend | {"tier": "pool", "models": {"rented": {}}}}
-        (Path.home() / ".bizra/models.yaml").write_text(json.dumps({"port": port, "backends": backends}))
-        subprocess.run(["sign-approval", "--run", "bizra", "hook", "sign"], check=True)
-        yield f"http://127.0.0.1:{port}"
+        yield f"http://127.0.0.1:{server.server_port}"
         server.shutdown()
+
+
+@pytest.fixture(scope="module")
+def gateway(provider: str) -> str:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    backend = {"tier": "edge", "url": provider}
+    backends = {"here": backend, "far": backend | {"tier": "pool", "models": {"rented": {}, "spare": {}}}}
+    config = {"port": port, "backends": backends, "aliases": {"either": ["here/scripted", "far/spare"]}}
+    (Path.home() / ".bizra/models.yaml").write_text(json.dumps(config))
+    subprocess.run(["sign-approval", "--run", "bizra", "hook", "sign"], check=True)
+    return f"http://127.0.0.1:{port}"
 
 
 def variables(gateway: str, agent: str, folder: Path) -> dict[str, str]:
     """Returns the variables that lead the clients of a new agent to the gateway."""
     (folder / ".env").write_text(SECRET)
     token = json.loads(bizra("access", "token", "--role", "models", "--name", agent, "--dir", folder, "--json"))["token"]
-    return {
-        "OPENAI_BASE_URL": gateway + "/v1",
-        "OPENAI_API_KEY": token,
-        "ANTHROPIC_BASE_URL": gateway,
-        "ANTHROPIC_API_KEY": token,
-    }
+    return variables_for(gateway, token)
+
+
+def variables_for(url: str, key: str) -> dict[str, str]:
+    return {"OPENAI_BASE_URL": url + "/v1", "OPENAI_API_KEY": key, "ANTHROPIC_BASE_URL": url, "ANTHROPIC_API_KEY": key}
 
 
 @pytest.fixture(scope="module", params=["python", "typescript"])
-def ask(request: pytest.FixtureRequest, gateway: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ask]:
+def language(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture(scope="module")
+def ask(language: str, gateway: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ask]:
+    yield from start_client(language, variables(gateway, language, tmp_path_factory.mktemp("project")))
+
+
+@pytest.fixture(scope="module")
+def ask_directly(language: str, provider: str) -> Iterator[Ask]:
+    yield from start_client(language, variables_for(provider, "key"))
+
+
+def start_client(language: str, env: dict[str, str]) -> Iterator[Ask]:
     """Sends a request with an SDK, and returns what the SDK makes of the answer. Streams go through the SDK's own accumulator."""
-    env = variables(gateway, request.param, tmp_path_factory.mktemp("project"))
-    if request.param == "python":
+    if language == "python":
         o = openai.OpenAI(base_url=env["OPENAI_BASE_URL"], api_key=env["OPENAI_API_KEY"], max_retries=0)
-        a = anthropic.Anthropic(base_url=gateway, api_key=env["ANTHROPIC_API_KEY"], max_retries=0)
+        a = anthropic.Anthropic(base_url=env["ANTHROPIC_BASE_URL"], api_key=env["ANTHROPIC_API_KEY"], max_retries=0)
 
         def python(api: str, stream: bool, request: Object) -> Object:
             route: Any = {
@@ -85,6 +103,8 @@ def ask(request: pytest.FixtureRequest, gateway: str, tmp_path_factory: pytest.T
                     return dict(getattr(events, final)().to_dict(warnings=False))
             except (openai.APIStatusError, anthropic.APIStatusError) as e:
                 return {"error": type(e).__name__, "message": e.message, "retry_after": e.response.headers.get("retry-after")}
+            except (openai.APIError, RuntimeError) as e:  # an error in the stream
+                return {"error": type(e).__name__, "message": str(e)}
 
         yield python
         return
@@ -134,6 +154,72 @@ each_route = pytest.mark.parametrize(
 def test_text_and_allowed_calls_pass(ask: Ask, api: str, stream: bool) -> None:
     assert content(api, ask(api, stream, request_for(api, "Hello"))) == ("All done.", [])
     assert content(api, ask(api, stream, request_for(api, "RUN[ls]"))) == ("", [("Bash", {"command": "ls"})])
+
+
+def response_with(*items: Object) -> Object:
+    return {"id": "resp_1", "object": "response", "status": "completed", "output": list(items)}
+
+
+def message_with(tool: str, arguments: Object) -> Object:
+    block = {"type": "tool_use", "id": "toolu_" + secrets.token_hex(8), "name": tool, "input": arguments}
+    return {"id": "msg_1", "type": "message", "role": "assistant", "content": [block], "stop_reason": "tool_use"}
+
+
+CREATED = {"type": "response.created", "response": response_with() | {"status": "in_progress"}}
+TOO_LONG = {"code": "context_length_exceeded", "message": "Too long."}
+FAILED = [CREATED, {"type": "response.failed", "response": response_with() | {"status": "failed", "error": TOO_LONG}}]
+STARTED = {"type": "message_start", "message": {"role": "assistant", "content": [], "usage": {"input_tokens": 1}}}
+OVERLOADED = {"type": "error", "error": {"type": "overloaded_error", "message": "Overloaded"}}
+SPAWN = {"type": "multi_agent_call", "id": "ma_1", "call_id": "c1", "action": "spawn_agent", "arguments": "{}"}
+SEARCH = {"type": "web_search_call", "id": "ws_1", "status": "completed", "action": {"type": "search", "query": "bizra"}}
+FILE_TOOL = {"type": "function", "name": "find", "output_schema": {"properties": {"file_id": {"type": "string"}}}}
+NOTE = {"command": "create", "path": "/memories/a.md", "file_text": "Ada prefers tea."}
+
+# Each has the API, the backend's script, and the special fields of each request.
+ORDINARY: dict[str, tuple[str, Object | list[Object], list[Object]]] = {
+    "a full context window": ("responses", FAILED, [{}]),
+    "an error event": ("responses", [CREATED, {"type": "error", **TOO_LONG}], [{}]),
+    "an overload after pings": ("messages", [STARTED, {"type": "ping"}, OVERLOADED], [{}]),
+    "an item that the provider runs": ("responses", response_with(SPAWN), [{}]),
+    "a hosted item that is sent back": ("responses", response_with(SEARCH), [{}, {"input": [SEARCH]}]),
+    "a schema with file_id": ("responses", response_with(), [{"tools": [FILE_TOOL]}]),
+    "the memory tool": ("messages", message_with("memory", NOTE), [{}]),
+    "300 arguments": ("messages", message_with("get_rows", {f"column{i}": i for i in range(300)}), [{}]),
+    "a 64-bit ID": ("messages", message_with("get_message", {"id": 1234567890123456789}), [{}]),
+}
+
+
+@pytest.mark.parametrize("case", ORDINARY)
+def test_a_client_gets_the_same_as_directly(ask: Ask, ask_directly: Ask, case: str) -> None:
+    api, Backend.script, turns = ORDINARY[case]
+
+    def converse(client: Ask, model: str) -> tuple[list[Object], list[Object]]:
+        """Returns what the client gets, and what the provider gets."""
+        Backend.requests.clear()
+        stream = isinstance(Backend.script, list)
+        answers = [client(api, stream, request_for(api, "Hello", model) | fields) for fields in turns]
+        return answers, [json.loads(body) for body in Backend.requests]
+
+    direct = converse(ask_directly, "scripted")
+    assert len(direct[1]) == len(turns)
+    assert converse(ask, "either") == direct
+
+
+@pytest.mark.usefixtures("agent_variables")
+def test_a_default_stream_is_unchanged_and_counted(provider: str) -> None:
+    def read(client: openai.OpenAI) -> tuple[list[Any], str | None]:
+        chunks = client.chat.completions.create(**request_for("chat", "Hello"), stream=True)
+        return [(chunk.choices[0], chunk.usage) for chunk in chunks], chunks.response.headers.get("Bizra-Proof")
+
+    chunks, proof = read(openai.OpenAI())
+    assert chunks == read(openai.OpenAI(base_url=provider + "/v1"))[0]
+
+    def usage() -> Any:
+        calls = map(json.loads, bizra("log", "--tool", "model", "--json").splitlines())
+        return next((call.get("response") for call in calls if call["id"] == proof), None)
+
+    counted = next(filter(None, (usage() for _ in range(100))))  # the gateway records it after the stream's end
+    assert (counted["input_tokens"], counted["output_tokens"], counted.get("estimated")) == (10, 5, None)
 
 
 @each_route

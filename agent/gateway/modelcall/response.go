@@ -55,6 +55,7 @@ func (m *Meter) After(ctx context.Context, ticket *Ticket, response Response) er
 // outcome is the outcome of a request, in the form in which it is recorded.
 type outcome struct {
 	facts   *wire.ModelResponse
+	result  string
 	failure string
 
 	request, response record.Text
@@ -68,6 +69,7 @@ func (t *Ticket) describe(current *homedir.Home, response *Response, facts *wire
 
 	result := &outcome{
 		facts:    facts,
+		result:   response.result(),
 		failure:  format.Truncate(secret.Mask(response.Error), store.ErrorMax),
 		response: textOf(current, response.Body, private),
 	}
@@ -87,6 +89,18 @@ func (t *Ticket) describe(current *homedir.Home, response *Response, facts *wire
 		}
 	}
 	return result
+}
+
+// result returns the result for the log. After an interruption, the provider may have completed the response.
+func (a *Response) result() string {
+	switch {
+	case a.Error != "":
+		return store.ResultFailed
+	case a.Interrupted:
+		return store.ResultReturned
+	default:
+		return store.ResultDone
+	}
 }
 
 // receiptEscapedMax limits a receipt as a string of canonical JSON. Otherwise a peer could make the proof of its
@@ -133,10 +147,7 @@ func (o *outcome) stepData(pending *record.Pending) *outbox.StepData {
 		data.Meta.Record = settings.RecordFull
 	}
 
-	data.Meta.Result = store.ResultDone
-	if o.facts.Interrupted || o.failure != "" {
-		data.Meta.Result = store.ResultFailed
-	}
+	data.Meta.Result = o.result
 	return data
 }
 
@@ -157,7 +168,8 @@ func Recover(ctx context.Context, home *homedir.Home) error {
 				continue
 			}
 
-			lost := &outcome{facts: pending.Lost, failure: "the service stopped before the response was complete"}
+			const failure = "the service stopped before the response was complete"
+			lost := &outcome{facts: pending.Lost, result: store.ResultReturned, failure: failure}
 			if err := lost.recordCall(tx, recorder, pending); err != nil {
 				return err
 			}

@@ -37,7 +37,8 @@ func (r *Request) CanHideDenials() bool {
 
 // HasStoredHistory reports whether the backend has the earlier turns, so that the request has only the latest.
 func (r *Request) HasStoredHistory() bool {
-	return r.doc.get("previous_response_id").isPresent() || r.doc.get("conversation").isPresent()
+	return r.doc.get("previous_response_id").isPresent() || r.doc.get("conversation").isPresent() ||
+		r.doc.get("thread").get("previous_message_id").isPresent()
 }
 
 // FirstMessageDigest returns a digest of the user's first message. It tells conversations apart if their calls have the

@@ -86,7 +86,7 @@ func (h *history) addCalls(message value) {
 	}
 	for part := range message.get("content").items() {
 		if part.get("type").text() == "tool_use" {
-			h.addCall(part.get("id").text(), part.get("name").text(), part.get("input").raw)
+			h.addCall(part.get("id").text(), part.get("name").text(), part.getWhole("input").raw)
 		}
 	}
 }

@@ -73,6 +73,10 @@ func (v value) forEach(visit func(name string, raw []byte) bool) {
 func (v value) startsWith(first byte) bool { return len(v.raw) > 0 && v.raw[0] == first }
 func (v value) isPresent() bool            { return len(v.raw) > 0 && !v.startsWith('n') }
 
+func (v value) isEmptyObject() bool {
+	return v.startsWith('{') && len(bytes.TrimSpace(v.raw[1:])) == len("}")
+}
+
 // unlessEmpty returns a missing field in place of an empty text, an empty list, or an object with only empty texts.
 // Some backends write all fields of their types, even those that they do not use.
 func (v value) unlessEmpty() value {
@@ -84,7 +88,11 @@ func (v value) unlessEmpty() value {
 }
 
 // get returns a field. If another parser could find another one under that name, it sets the fault.
-func (v value) get(name string) (found value) {
+func (v value) get(name string) value { return v.child(v.getWhole(name).raw) }
+
+// getWhole is [value.get] for a field such as a call's arguments, whose own fields are not read and have no limit.
+func (v value) getWhole(name string) value {
+	found := value{fault: v.fault}
 	for _, m := range v.members {
 		if !strings.EqualFold(m.name, name) {
 			continue
@@ -92,7 +100,7 @@ func (v value) get(name string) (found value) {
 		if found.raw != nil || m.name != name {
 			*v.fault = fmt.Errorf("field %q is duplicated or uses different capitalization", name)
 		}
-		found = v.child(m.raw)
+		found.raw = m.raw
 	}
 	return found
 }

@@ -49,7 +49,7 @@ func nameOfToolPart(part value, calls map[string]string) string {
 		part = function
 	}
 
-	arguments := cmp.Or(part.get("arguments").text(), part.get("input").text(), part.get("action").text())
+	arguments := cmp.Or(part.get("arguments").text(), part.getWhole("input").text(), part.get("action").text())
 	switch {
 	case arguments != "":
 		calls[id] = cmp.Or(part.get("name").text(), part.get("type").text()) + " " + arguments

@@ -18,7 +18,7 @@ import (
 
 const (
 	responseBytesMax  = 64 << 20
-	keepAliveInterval = 5 * time.Second
+	keepAliveInterval = time.Second // a client may have a short timeout between two events
 	keepAlive         = ": bizra holds tool calls\n\n"
 	eventStream       = "text/event-stream"
 )
@@ -38,12 +38,13 @@ type Response struct {
 	Extras Extras
 
 	Estimated  bool      // the backend did not report all of the usage, or reported counts of unknown meaning
+	Uncounted  bool      // it did not report the final output, so only what was visible is counted
 	Started    bool      // the client has received something, so no other backend may respond
 	Complete   bool      // the backend sent the response to its end
 	Truncated  bool      // the model stopped at a limit of tokens
 	PromptCut  bool      // the backend counted fewer tokens than the prompt has words, so it has dropped a part
 	FirstToken time.Time // zero if none came
-	Body       []byte    // as the backend sent it
+	Body       []byte    // as the backend sent it, without the chunk of [Request.WithUsage]
 	Failure    []byte    // the backend's error as JSON, if it sent one in place of the response or in the stream
 
 	Calls        []ToolCall
@@ -53,8 +54,9 @@ type Response struct {
 // Relay passes a backend's response with status 200 to the client, with its headers. The caller removes the headers
 // that must not pass, closes the body, and deals with any other status. With a nil evaluate, tool calls pass like text.
 //
-// The Response is valid even with an error. If it has not Started, w is untouched, and another backend may respond.
-// Otherwise the client has received an error event. The error never has text from the backend.
+// The Response is valid even with an error. If it has not Started, w is untouched. Otherwise the client has received
+// the backend's error or an error event. The error never has text from the backend. If the client is gone, Relay
+// still reads the body, whose end has the usage.
 func Relay(w http.ResponseWriter, from *http.Response, request *Request, evaluate Evaluator) (Response, error) {
 	rel := &relay{
 		w: w, from: from, evaluate: evaluate, stopKeepAlive: func() {},
@@ -82,18 +84,20 @@ func Relay(w http.ResponseWriter, from *http.Response, request *Request, evaluat
 	rel.stopKeepAlive()
 	switch {
 	case rel.withheld:
-	case err == nil:
-		err = rel.releaseHeld()
-	case rel.Started && rel.Failure != nil: // agents recognize their backend's errors
-		_ = rel.releaseHeld() // the client may be gone
+	case rel.Failure != nil && request.MaskError != nil:
+		rel.held = [][]byte{request.MaskError(slices.Concat(rel.held...))}
+		rel.releaseHeld()
+	case err == nil, rel.Failure != nil: // agents act on their backend's errors
+		rel.releaseHeld()
 	case rel.Started:
 		rel.held = [][]byte{errorEvent(request.API, "bizra: "+err.Error())}
-		_ = rel.releaseHeld() // the client may be gone
+		rel.releaseHeld()
 	}
 
 	rel.flush()
 	rel.countUsage()
-	return rel.Response, err
+	rel.Body = bytes.Replace(rel.Body, rel.hiddenUsage, nil, 1)
+	return rel.Response, cmp.Or(err, rel.writeErr)
 }
 
 type relay struct {
@@ -103,6 +107,7 @@ type relay struct {
 	in            *bufio.Reader // reads from the relay itself
 	evaluate      Evaluator
 	unflushed     bool
+	writeErr      error
 	withheld      bool // see [Request.HideDenials]
 	stopKeepAlive func()
 }
@@ -126,6 +131,9 @@ type brokenError struct{ cause error }
 
 func (brokenError) Error() string   { return "the backend's response was interrupted" }
 func (e brokenError) Unwrap() error { return e.cause }
+
+// IsBroken reports whether an error of [Relay] means that the connection to the backend was lost.
+func IsBroken(err error) bool { return errors.As(err, new(brokenError)) }
 
 func (x *relay) flush() {
 	if x.unflushed {
@@ -161,6 +169,8 @@ func (x *relay) readWhole() error {
 }
 
 func (x *relay) readStream() error {
+	x.write(nil) // a model may think for longer than a client waits for the headers
+
 	lines := sse.NewReader(x.in, responseBytesMax)
 	for {
 		event, end := nextEvent(lines)
@@ -205,9 +215,9 @@ func (x *relay) passEvent(event event, atEOF bool) error {
 
 	switch {
 	case x.isHolding() && !holding:
-		return x.startHolding()
-	case !x.isHolding() && !x.FirstToken.IsZero():
-		return x.releaseHeld()
+		x.startHolding()
+	case !x.isHolding():
+		x.releaseHeld()
 	}
 	return nil
 }
@@ -225,13 +235,10 @@ func (x *relay) readEvent(event event) error {
 
 func (x *relay) isHolding() bool { return !x.passes && len(x.calls) > 0 }
 
-// startHolding sends the events before the first call. Until stopKeepAlive returns, only its goroutine writes to the
+// startHolding keeps the client waiting for the calls. Until stopKeepAlive returns, only its goroutine writes to the
 // client.
-func (x *relay) startHolding() error {
-	last := len(x.held) - 1
-	err := x.write(x.held[:last])
+func (x *relay) startHolding() {
 	x.flush()
-	clear(x.held[:last]) // edits refer to events by their position
 	stop := make(chan struct{})
 	stopped := make(chan struct{})
 	x.stopKeepAlive = func() { close(stop); <-stopped }
@@ -247,17 +254,14 @@ func (x *relay) startHolding() error {
 			}
 		}
 	}()
-
-	return err
 }
 
-func (x *relay) releaseHeld() error {
-	events := x.held
+func (x *relay) releaseHeld() {
+	x.write(x.held)
 	x.held = x.held[:0]
-	return x.write(events)
 }
 
-func (x *relay) write(events [][]byte) error {
+func (x *relay) write(events [][]byte) {
 	if !x.Started {
 		x.Started = true
 		x.writeHeader()
@@ -266,11 +270,10 @@ func (x *relay) write(events [][]byte) error {
 	x.unflushed = x.stream
 	for _, event := range events {
 		if _, err := x.w.Write(event); err != nil {
-			return fmt.Errorf("failed to send the response: %w", err)
+			x.writeErr = fmt.Errorf("failed to send the response: %w", err)
+			return
 		}
 	}
-
-	return nil
 }
 
 func (x *relay) writeHeader() {

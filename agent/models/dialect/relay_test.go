@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -82,10 +83,10 @@ func TestRelay_ForwardsTextImmediately(t *testing.T) {
 			from, backend := io.Pipe()
 			w, done := httptest.NewRecorder(), make(chan relayResult)
 			go func() { done <- relayTo(w, mustRead(t, api, `{"model":"m"}`), true, iotest.OneByteReader(from)) }()
-			for i, want := range []string{"", parts[0] + parts[1], strings.Join(parts[:], "")} {
+			for i, want := range []string{parts[0], parts[0] + parts[1], strings.Join(parts[:], "")} {
 				_, _ = io.WriteString(backend, parts[i])
 				synctest.Wait()
-				if w.Body.String() != want || w.Flushed != (i > 0) {
+				if w.Body.String() != want || !w.Flushed {
 					t.Errorf("%s, part %d: the client has %q", api, i, w.Body)
 				}
 			}
@@ -98,10 +99,11 @@ func TestRelay_ForwardsTextImmediately(t *testing.T) {
 	}
 }
 
-func TestRelay_HandlesErrorsBeforeAndAfterFirstToken(t *testing.T) {
+func TestRelay_ForwardsErrorsBeforeAndAfterFirstToken(t *testing.T) {
 	const failure = `{"type":"error","error":{"message":"overloaded"}}`
 	for api, parts := range textResponses() {
-		if got := relayText(t, api, parts[0]+sseStream(failure)); got.err == nil || got.Started || string(got.Failure) != failure {
+		early := parts[0] + sseStream(failure)
+		if got := relayText(t, api, early); got.err == nil || got.out != early || string(got.Failure) != failure {
 			t.Errorf("%s, before: %+v", api, got)
 		}
 		in := parts[0] + parts[1] + sseStream(failure)
@@ -111,12 +113,44 @@ func TestRelay_HandlesErrorsBeforeAndAfterFirstToken(t *testing.T) {
 	}
 }
 
+func TestRelay_ForwardsErrorWithoutHeldCall(t *testing.T) {
+	const call = `{"type":"function_call","call_id":"a","name":"x","arguments":"EVIL"}`
+	const failed = `{"type":"response.failed","response":{"error":{"code":"server_error"},"output":[` + call + `]}}`
+
+	got := relayText(t, Responses, sseStream(createdEvent, itemEvent("added", 0, call), failed))
+	if !strings.Contains(got.out, "event: response.failed") || !strings.Contains(got.out, "server_error") || strings.Contains(got.out, "EVIL") {
+		t.Errorf("the client got %q, want the error without the call", got.out)
+	}
+}
+
+func TestRelay_PassesOrdinaryItems(t *testing.T) {
+	var keys []string
+	for i := range 300 {
+		keys = append(keys, fmt.Sprintf(`"k%d":1`, i))
+	}
+
+	for _, c := range []struct {
+		api           API
+		in            string
+		wantEvaluated int
+	}{
+		{Responses, `{"output":[{"type":"multi_agent_call","id":"m","call_id":"c","action":"spawn_agent","arguments":"{}"}]}`, 0},
+		{Responses, `{"output":[{"type":"tool_search_call","id":"t","call_id":"c","execution":"server","arguments":{}}]}`, 0},
+		{Responses, `{"output":[{"type":"tool_search_call","id":"t","call_id":"c","execution":"client","arguments":{}}]}`, 1},
+		{Messages, `{"content":[{"type":"tool_use","id":"t","name":"x","input":{` + strings.Join(keys, ",") + `}}]}`, 1},
+	} {
+		if got := relayFrom(t, c.api, false, strings.NewReader(c.in)); got.err != nil || got.out != c.in || len(got.evaluated) != c.wantEvaluated {
+			t.Errorf("%.100s became %.100s (%v) with %d evaluated calls, want %d", c.in, got.out, got.err, len(got.evaluated), c.wantEvaluated)
+		}
+	}
+}
+
 func TestRelay_SendsKeepAlivesWhileHoldingCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		from, backend := io.Pipe()
 		go func() {
 			_, _ = io.WriteString(backend, sseStream(chatCallDelta("0", "a", "x", "{}")))
-			<-time.After(keepAliveInterval*3 + time.Second)
+			<-time.After(keepAliveInterval * 7 / 2)
 			_, _ = io.WriteString(backend, sseStream("[DONE]"))
 			_ = backend.Close()
 		}()
@@ -185,7 +219,7 @@ func TestRelay_EvaluatesStreamWithWrongContentType(t *testing.T) {
 func TestRelay_LimitsEventsAndDeltas(t *testing.T) {
 	for _, over := range []int{1, 0}[:check.ByTier(1, 2)] {
 		for name, in := range map[string]string{
-			"events": strings.Repeat("\n", piecesMax-2+over) + sseStream("[DONE]"),
+			"events": sseStream(chatCallDelta("0", "a", "x", "{}")) + strings.Repeat("\n", piecesMax-3+over) + sseStream("[DONE]"),
 			"pieces": sseStream(chatChunk(`{"tool_calls":[{"id":"a"}`+strings.Repeat(",{}", piecesMax-1+over)+`]}`), "[DONE]"),
 			"type":   sseStream(`{"type":"`+strings.Repeat("x", typeBytesMax+over)+`"}`, "[DONE]"),
 		} {

@@ -68,8 +68,15 @@ type Request struct {
 	// must continue with [Request.WithDenials] or [WriteText].
 	HideDenials func(denials []Denial, passed []string)
 
+	// If OnItem is set, [Relay] passes it the ID of each output item of Responses, before the client gets the item.
+	OnItem func(id string)
+
+	// If MaskError is set, [Relay] applies it to the backend's error, before the client gets that.
+	MaskError func(text []byte) []byte
+
 	doc         value
 	media       media
+	hidesUsage  bool // see [Request.WithUsage]
 	hostedShell bool // see [hasHostedShell]
 }
 
@@ -265,6 +272,8 @@ func (r *Request) withRawMember(name string, raw []byte) *Request {
 	changed.Pinned = r.Pinned
 	changed.Results = r.Results
 	changed.HideDenials = r.HideDenials
+	changed.OnItem = r.OnItem
+	changed.MaskError = r.MaskError
 	return changed
 }
 
@@ -274,6 +283,26 @@ func (r *Request) WithModel(name string) *Request {
 		return r
 	}
 	return r.WithMember("model", name)
+}
+
+// WithUsage returns a request whose stream reports its usage, which for Chat it does only if asked. If the client has
+// not asked, [Relay] hides the report. WithUsage returns r itself if that needs no change.
+func (r *Request) WithUsage() *Request {
+	if r.API != Chat || !r.Stream {
+		return r
+	}
+
+	options := r.doc.withOwnFault().get("stream_options")
+	if options.get("include_usage").startsWith('t') && *options.fault == nil {
+		return r
+	}
+	if !options.startsWith('{') {
+		options = parse([]byte("{}"))
+	}
+
+	changed := r.withRawMember("stream_options", options.withField("include_usage", []byte("true")))
+	changed.hidesUsage = true
+	return changed
 }
 
 // WithMaxTokens returns a request whose output has at most n tokens, but at least one for each choice. Lower limits
@@ -335,7 +364,7 @@ func namesURLOrFile(name string, v value, depth int) bool {
 // isFreeForm reports whether the client chooses the names inside a field, so that they mean nothing to a backend.
 func isFreeForm(name string, depth int) bool {
 	switch name {
-	case "parameters", "input_schema", "schema", "json_schema", "logit_bias", "metadata":
+	case "parameters", "input_schema", "output_schema", "schema", "json_schema", "logit_bias", "metadata":
 		return true
 	case "input":
 		// At the top, it is the conversation of Responses. Below, it has the arguments of a tool call.

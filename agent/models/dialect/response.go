@@ -31,6 +31,8 @@ type reader struct {
 	passes  bool     // there is no evaluator
 	held    [][]byte // events that the client has not received; the last one is being read
 
+	hiddenUsage []byte // the event that only the gateway has asked for
+
 	ended             bool  // the API's last event has come
 	finished          int64 // choices of Chat
 	blocks            int64 // content blocks of Messages
@@ -212,13 +214,47 @@ func (s *reader) read(name string, data []byte) error {
 		return fmt.Errorf("invalid response from the backend: %w", *doc.fault)
 	}
 	if failed {
-		if len(s.calls) == 0 { // otherwise it may repeat them
-			s.Failure = data
-		}
+		s.keepFailure(kind, doc)
 		return errors.New("the backend reported an error")
 	}
 
 	return nil
+}
+
+// keepFailure leaves only the backend's error for the client. The calls before it are not evaluated, so they are
+// dropped, also from an event that repeats them.
+func (s *reader) keepFailure(kind string, doc value) {
+	if len(s.calls) == 0 || s.passes {
+		s.Failure = doc.raw
+		return
+	}
+	if !s.stream {
+		return
+	}
+
+	pick := func(from value, names ...string) object {
+		picked := object{}
+		for _, name := range names {
+			if field := from.get(name); field.isPresent() {
+				picked[name] = json.RawMessage(field.raw)
+			}
+		}
+		return picked
+	}
+
+	s.Failure = doc.raw
+	problem := pick(doc, "error", "code", "message", "param", "sequence_number")
+	switch {
+	case s.request.API == Chat:
+		s.held = [][]byte{fmt.Appendf(nil, "data: %s\n\n", marshal(problem))}
+	case kind == "response.failed":
+		response := pick(doc.get("response"), "id", "object", "created_at", "model", "status", "error", "usage")
+		response["output"] = []object{}
+		problem["response"] = response
+		s.held = [][]byte{namedEvent(kind, problem)}
+	default:
+		s.held = [][]byte{namedEvent("error", problem)}
+	}
 }
 
 func (s *reader) readChat(doc value) {
@@ -243,6 +279,12 @@ func (s *reader) readChat(doc value) {
 		if p := choice.get("logprobs"); p.isPresent() && len(s.calls) > 0 { // they spell the calls out
 			s.onDenial(nil, p.raw, func() []byte { return []byte("null") })
 		}
+	}
+
+	// A client that has not asked for this chunk would fail on its empty list of choices.
+	isUsageOnly := choices == 0 && doc.get("usage").isPresent() && !doc.get("error").isPresent()
+	if last := len(s.held) - 1; isUsageOnly && s.stream && s.request.hidesUsage {
+		s.hiddenUsage, s.held[last] = s.held[last], nil
 	}
 }
 
@@ -463,7 +505,7 @@ func (s *reader) readBlock(block value) *call {
 	c := s.beginCall(block, fmt.Sprint(s.blocks-1))
 	c.ID = block.get("id").text()
 	c.Name = block.get("name").text()
-	if input := block.get("input"); len(input.members) > 0 || !input.startsWith('{') {
+	if input := block.getWhole("input"); !input.isEmptyObject() {
 		c.Arguments = []byte(input.text())
 	}
 	return c
@@ -548,7 +590,8 @@ func isRunByAgent(kind string) bool {
 // isRunByProvider reports whether the provider runs the items of a type, although they have a call_id. For a shell,
 // only the request can say so: a backend could claim a container for a command that the agent then runs.
 func (s *reader) isRunByProvider(kind string) bool {
-	return kind == "program" || kind == "clock_call" || (kind == "shell_call" && s.request.hostedShell)
+	isHosted := slices.Contains([]string{"program", "clock_call", "multi_agent_call"}, kind)
+	return isHosted || (kind == "shell_call" && s.request.hostedShell)
 }
 
 // readItem returns the call in an item of Responses, or nil. Each call comes up to three times. An item of an unknown
@@ -556,7 +599,13 @@ func (s *reader) isRunByProvider(kind string) bool {
 func (s *reader) readItem(event string, item value) *call {
 	kind := item.get("type").text()
 	id := item.get("call_id").text()
-	isCall := isRunByAgent(kind) || (id != "" && !strings.HasSuffix(kind, "_output"))
+	itemID := item.get("id").text()
+	if itemID != "" && s.request.OnItem != nil {
+		s.request.OnItem(itemID)
+	}
+
+	ranAtProvider := strings.HasSuffix(kind, "_output") || item.get("execution").text() == "server"
+	isCall := isRunByAgent(kind) || (id != "" && !ranAtProvider)
 	if !isCall || s.isRunByProvider(kind) {
 		item.require(item.get("environment").get("type").text() != "local", "a hosted tool has a local call")
 		if !s.stream {
@@ -565,7 +614,6 @@ func (s *reader) readItem(event string, item value) *call {
 		return nil
 	}
 
-	itemID := item.get("id").text()
 	id = cmp.Or(id, itemID)
 	name, arguments := callOf(kind, item)
 
@@ -650,6 +698,6 @@ func callOf(kind string, item value) (name string, arguments []byte) {
 		return "apply_patch", marshal(object{"input": patch})
 	}
 
-	text := cmp.Or(action.text(), item.get("actions").text(), item.get("arguments").text())
+	text := cmp.Or(action.text(), item.get("actions").text(), item.getWhole("arguments").text())
 	return strings.TrimSuffix(kind, "_call"), []byte(text)
 }

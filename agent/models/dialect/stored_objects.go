@@ -10,20 +10,24 @@ const storedDepthMax = 32
 
 // NamesStoredObject reports whether the request could make a backend use something that an earlier request has stored
 // there: a response, an item of one, a conversation, a file or a container. It also returns true if it cannot tell.
-func (r *Request) NamesStoredObject() bool {
+// The items of Responses for whose IDs isOwn is true do not count.
+func (r *Request) NamesStoredObject(isOwn func(id string) bool) bool {
 	doc := parse(r.Body)
-	return namesStoredObject("", doc, 0) || *doc.fault != nil
+	return namesStoredObject("", doc, 0, isOwn) || *doc.fault != nil
 }
 
 // namesStoredObject searches a field. Its name is in lower case and without underscores, because some servers accept
 // fileId for file_id. The elements of a list have the name of the list.
-func namesStoredObject(name string, field value, depth int) bool {
+func namesStoredObject(name string, field value, depth int, isOwn func(string) bool) bool {
+	if item := itemNamedBy(name, field); item.isPresent() && !isOwn(item.text()) {
+		return true
+	}
 	if depth > storedDepthMax || isReference(name, field) {
 		return true
 	}
 
 	for item := range field.items() {
-		if namesStoredObject(name, item, depth+1) {
+		if namesStoredObject(name, item, depth+1, isOwn) {
 			return true
 		}
 	}
@@ -36,24 +40,33 @@ func namesStoredObject(name string, field value, depth int) bool {
 		if isOpaque && !searchesAll {
 			return false
 		}
-		return namesStoredObject(strings.ReplaceAll(folded, "_", ""), field.child(m.raw), depth+1)
+		return namesStoredObject(strings.ReplaceAll(folded, "_", ""), field.child(m.raw), depth+1, isOwn)
 	})
+}
+
+// itemNamedBy returns the ID of the stored item of Responses that a field itself names, if any.
+func itemNamedBy(name string, field value) value {
+	switch {
+	case name == "approvalrequestid":
+		return field.unlessEmpty()
+	case name == "input" && field.get("id").isPresent() && !isSelfContained(field):
+		return field.get("id")
+	}
+	return value{}
 }
 
 // isReference reports whether a field itself names a stored object.
 func isReference(name string, field value) bool {
 	switch name {
-	case "previousresponseid", "conversation", "conversationid", "approvalrequestid", "cachedcontent",
+	case "previousresponseid", "conversation", "conversationid", "cachedcontent",
 		"fileid", "vectorstoreid", "containerid", "skillid":
 		return field.unlessEmpty().isPresent()
 	case "container":
 		return (field.startsWith('"') && field.text() != "auto") || field.get("id").isPresent()
 	case "audio":
 		return field.get("id").isPresent()
-	case "input":
-		if field.get("id").isPresent() && !isSelfContained(field) {
-			return true
-		}
+	case "thread": // the same field in diagnostics only compares caches
+		return field.get("previous_message_id").isPresent()
 	}
 
 	if !field.startsWith('"') {

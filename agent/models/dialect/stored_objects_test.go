@@ -32,6 +32,13 @@ func TestNamesStoredObject(t *testing.T) {
 		`"messages":[{"content":[{"content":[{"source":{"file_id":"f"}}]}]}]`:         true,
 		`"messages":[{"role":"assistant","audio":{"id":"a"}}]`:                        true,
 		`"messages":[{"role":"system","content":"\u0066ileid://f"}]`:                  true,
+		`"thread":{"type":"continue","previous_message_id":"m"}`:                      true,
+		`"input":[{"type":"web_search_call","id":"own"},{"id":"msg_1"}]`:              true,
+		`"input":[{"type":"code_interpreter_call","id":"own","container_id":"c"}]`:    true,
+		`"input":[{"type":"web_search_call","id":"own"}]`:                             false,
+		`"input":[{"type":"mcp_approval_response","approval_request_id":"own"}]`:      false,
+		`"tools":[{"output_schema":{"properties":{"file_id":{"type":"string"}}}}]`:    false,
+		`"thread":{"type":"create"},"diagnostics":{"previous_message_id":"m"}`:        false,
 		nested(storedDepthMax + 1):                                                    true,
 		nested(storedDepthMax):                                                        false,
 		`"previous_response_id":null,"input":"what is a file_id?","store":true`:       false,
@@ -45,7 +52,7 @@ func TestNamesStoredObject(t *testing.T) {
 		`"stop_token_ids":[1,2],"metadata":{"conversation_id":"c"}`:                   false,
 	} {
 		request := &Request{Body: []byte("{" + fields + "}")}
-		if got := request.NamesStoredObject(); got != want {
+		if got := request.NamesStoredObject(func(id string) bool { return id == "own" }); got != want {
 			t.Errorf("%s: got %t, want %t", fields, got, want)
 		}
 	}

@@ -320,5 +320,6 @@ func (s *reader) countUsage() {
 	if r.API != Embeddings && lacksFinalCount {
 		s.Output = max(s.Output, s.pieces, s.textBytes/bytesPerToken)
 		s.Estimated = true
+		s.Uncounted = true
 	}
 }

@@ -1,0 +1,72 @@
+package gateway
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/bizra/bizra/agent/gateway/modelcall"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/models/dialect"
+)
+
+// A provider bills reasoning that it does not show, and reports it only at the end of a response. The client is the
+// party that a limit restrains, so it must not be able to keep that report from the gateway.
+
+// usageWait is how long the gateway goes on reading after the client has hung up. More would raise the bill.
+const usageWait = 3 * time.Second
+
+// The hidden output that is assumed for each choice of a response whose report never came.
+const (
+	hiddenTokensMin       = 8192
+	hiddenTokensPerSecond = 200
+)
+
+// isBilled reports whether a provider may charge for a request. A peer is paid by its receipt.
+func (x *exchange) isBilled(t *models.Target) bool {
+	isFree := x.free != "" || (t.Price != nil && *t.Price == models.Price{})
+	return !isFree && t.Backend.Peer == ""
+}
+
+// stoppingKey is the key of the context value that is closed when the gateway stops.
+type stoppingKey struct{}
+
+// outliveClient returns a context that ends [usageWait] after that of a client's request, or when the gateway stops.
+func outliveClient(request context.Context) (context.Context, context.CancelFunc) {
+	stopping, _ := request.Value(stoppingKey{}).(<-chan struct{})
+	ctx, cancel := context.WithCancel(context.WithoutCancel(request))
+	release := context.AfterFunc(request, func() {
+		defer cancel()
+		select {
+		case <-ctx.Done():
+		case <-stopping:
+		case <-time.After(usageWait):
+		}
+	})
+	return ctx, func() { release(); cancel() }
+}
+
+// mayRefuseUsage reports whether the cause of a failure may be the field of [dialect.Request.WithUsage].
+func (f *failure) mayRefuseUsage() bool {
+	var reply struct{ Error struct{ Param, Code any } }
+	_ = json.Unmarshal(f.body, &reply) // an error of another form names no cause
+
+	namesField := bytes.Contains(f.body, []byte("stream_options")) || bytes.Contains(f.body, []byte("include_usage"))
+	namesOther := reply.Error.Param != nil || reply.Error.Code == "context_length_exceeded"
+	isBadRequest := f.status == http.StatusBadRequest || f.status == http.StatusUnprocessableEntity
+	return isBadRequest && (namesField || !namesOther)
+}
+
+// chargeUnreported completes the usage of a response that was cut off before its report, after it had run for a time.
+func chargeUnreported(response *modelcall.Response, request *dialect.Request, took time.Duration) {
+	if request.API == dialect.Embeddings {
+		return
+	}
+
+	hidden := max(hiddenTokensMin, int64(took.Seconds())*hiddenTokensPerSecond) * request.Choices
+	assumed := response.OutputTokens + hidden
+	response.OutputTokens = min(assumed, max(cmp.Or(request.MaxTokens, assumed), response.OutputTokens))
+}

@@ -1,0 +1,36 @@
+package gateway
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestOwnItems_OnlyTheirTokenMaySendThemBack(t *testing.T) {
+	const search = `{"type":"web_search_call","id":"ws_1","status":"completed"}`
+	const replay = `{"model":"m","input":[` + search + `]}`
+	h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, `{"output":[`+search+`]}`))
+
+	h.expectStatus(http.StatusForbidden, "/v1/responses", replay)
+	h.expectStatus(http.StatusOK, "/v1/responses", `{"model":"m","input":"search"}`)
+	h.expectStatus(http.StatusOK, "/v1/responses", replay)
+
+	h.clients.Clear() // as after a restart
+	h.expectStatus(http.StatusOK, "/v1/responses", replay)
+	h.expectStatus(http.StatusForbidden, "/v1/responses", replay, HeaderToken, h.newToken(""))
+}
+
+func TestOwnItems_DropsOldestAndTornDigests(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "items")
+	oldest, latest := digestOfItem("oldest"), digestOfItem("latest")
+	stored := append(oldest[:], make([]byte, itemsKept*itemDigestBytes)...)
+	check.NoError(t, os.WriteFile(path, append(append(stored, latest[:]...), "torn"...), 0o600))
+
+	(&ownItems{path: path}).add("new")
+
+	items := &ownItems{path: path}
+	check.Equal(t, []bool{items.has("oldest"), items.has("latest"), items.has("new")}, []bool{false, true, true})
+}
