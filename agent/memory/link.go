@@ -15,26 +15,43 @@ import (
 const dirMemory = "memory"
 
 // projectName returns a name for the project that a directory is in. A git worktree belongs to the project of its
-// repository. The name is a keyed digest of the path, so no file in a project can claim the name of another one.
+// repository. The name is a keyed digest of the path and the mark, so no file in a project can claim another's name.
 func (s *Store) projectName(dir string) string {
-	return s.nameOfRepository(repositoryOf(dir))
+	repository := repositoryOf(dir)
+	first := s.nameOfPath(repository)
+
+	// A project stays unmarked until its path has memories or a link.
+	if homefile.IsMissing(s.dirPath(first)) && homefile.IsMissing(s.linkPath(first)) {
+		return first
+	}
+
+	marks, at := s.noteMark(repository)
+	return s.nameOfMark(repository, marks, at)
 }
 
-func (s *Store) nameOfRepository(path string) string { return s.home.KeyedDigest("project", path)[:32] }
+func (s *Store) nameOfPath(path string) string { return s.home.KeyedDigest("project", path)[:32] }
 
-// saveProjectDir stores the directory of a project on this machine, for [Store.projectDir].
+func (s *Store) dirPath(project string) string {
+	return s.home.Path(dirMemory, homefile.KeyOf(project)+".dir")
+}
+
+// saveProjectDir marks a project, and stores its directory on this machine for [Store.projectDir].
 func (s *Store) saveProjectDir(dir string) error {
-	path := s.home.Path(dirMemory, homefile.KeyOf(s.projectName(dir))+".dir")
-	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(dir), "/.git")))
+	repository := repositoryOf(dir)
+	if !homefile.IsMissing(dir) {
+		s.noteMark(repository)
+	}
+	return homefile.WriteOnce(s.dirPath(s.projectAt(dir)), []byte(strings.TrimSuffix(repository, "/.git")))
 }
 
-// projectDir returns the directory of the project with a [Store.projectName], or "" if this machine has not kept it.
+// projectDir returns the directory of the project with a [Store.projectName], or "" if this machine has not kept it or
+// another project has taken its place.
 func (s *Store) projectDir(name string) string {
-	text, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".dir"))
+	text, _ := os.ReadFile(s.dirPath(name))
 	dir := string(text)
 
 	// The name shows whether the file is intact. A bare repository has no .git.
-	if name != s.nameOfRepository(dir+"/.git") && name != s.nameOfRepository(dir) {
+	if name != s.latestNameAt(dir+"/.git") && name != s.latestNameAt(dir) {
 		return ""
 	}
 	return dir
@@ -97,14 +114,34 @@ func (s *Store) setLink(project string, link projectLink) error {
 // projectAt is [Store.projectName], but prefers a project that [Store.saveProjectDir] has seen in this very directory.
 // That project may have moved away.
 func (s *Store) projectAt(dir string) string {
+	present := ""
+	if !homefile.IsMissing(dir) {
+		present = s.projectName(dir) // it notes a project that has replaced an earlier one
+	}
+
 	parent, _ := filepath.EvalSymlinks(filepath.Dir(dir)) // "" if it is gone too
 	kept := filepath.Join(cmp.Or(parent, filepath.Dir(dir)), filepath.Base(dir))
 
 	// A bare repository has no .git.
 	for _, repository := range []string{filepath.Join(kept, ".git"), kept} {
-		if name := s.nameOfRepository(repository); s.projectDir(name) != "" {
+		if name := s.latestNameAt(repository); s.projectDir(name) != "" {
 			return name
 		}
 	}
-	return s.projectName(dir)
+	return cmp.Or(present, s.latestNameAt(repositoryOf(dir)))
+}
+
+// projectBefore returns the project that was at the path of this one before it, or else this one.
+func (s *Store) projectBefore(dir string) string {
+	repository := repositoryOf(dir)
+	marks, at := s.noteMark(repository)
+
+	// Those in between may have had neither memories nor a link.
+	for at--; at > 0; at-- {
+		name := s.nameOfMark(repository, marks, at)
+		if !homefile.IsMissing(s.dirPath(name)) || !homefile.IsMissing(s.linkPath(name)) {
+			return name
+		}
+	}
+	return s.nameOfPath(repository)
 }

@@ -69,3 +69,37 @@ func TestProjectDir_IgnoresDamagedFile(t *testing.T) {
 	check.NoError(t, os.WriteFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".dir"), []byte(dir+"x"), 0o600))
 	check.Equal(t, s.projectDir(name), "")
 }
+
+func TestProjectName_DiffersForNewProjectAtOldPath(t *testing.T) {
+	for name, inside := range map[string]string{"a repository": ".git", "a directory": "notes"} {
+		t.Run(name, func(t *testing.T) {
+			s, dir := newStore(t), filepath.Join(check.Must(filepath.EvalSymlinks(t.TempDir())), "work")
+			check.NoError(t, os.MkdirAll(filepath.Join(dir, inside), homefile.DirMode))
+			if claimMark(repositoryOf(dir)) == "" {
+				t.Skip("the file system has no extended attributes")
+			}
+
+			old := s.projectName(dir)
+			check.NoError(t, s.saveProjectDir(dir))
+			check.NoError(t, os.MkdirAll(filepath.Join(dir, ".git"), homefile.DirMode)) // as by `git init`
+			check.Equal(t, s.projectName(dir), old)
+
+			check.NoError(t, os.RemoveAll(dir), os.MkdirAll(filepath.Join(dir, inside), homefile.DirMode))
+			if s.projectName(dir) == old {
+				t.Error("the new project has the name of the old one")
+			}
+			check.Equal(t, s.projectBefore(dir), old)
+		})
+	}
+}
+
+// 0.1.0 stored only the directory of a project.
+func TestProjectName_KeepsUnmarkedProject(t *testing.T) {
+	s, dir := newStore(t), check.Must(filepath.EvalSymlinks(t.TempDir()))
+	check.NoError(t, os.Mkdir(filepath.Join(dir, ".git"), homefile.DirMode))
+	name := s.nameOfPath(repositoryOf(dir))
+	check.NoError(t, homefile.WriteOnce(s.dirPath(name), []byte(dir)))
+
+	check.Equal(t, s.projectName(dir), name)
+	check.Equal(t, s.projectDir(name), dir)
+}

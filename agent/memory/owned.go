@@ -24,7 +24,7 @@ const exportLineBytesMax = 64 << 10
 const importedMax = 200_000
 
 // ListOwned returns all that the [Person] and their agents have stored and not forgotten, oldest first. Without scopes,
-// it looks in all. A memory of a revoked agent, or in a team that they have left, has no text.
+// it looks in all. A memory in a team that they have left has no text.
 func (s *Store) ListOwned(ctx context.Context, scopes ...string) (all []wire.Memory, err error) {
 	if !s.person {
 		return nil, errNotPerson
@@ -60,10 +60,10 @@ func (s *Store) ListLeftBehind(ctx context.Context) ([]wire.Memory, error) {
 	}
 
 	owned, err := s.ListOwned(ctx, scopes[1:]...)
-	return slices.DeleteFunc(owned, isObsolete), err
+	return slices.DeleteFunc(owned, func(m wire.Memory) bool { return m.Revoked || isObsolete(m) }), err
 }
 
-// isObsolete reports whether searches no longer find a memory.
+// isObsolete reports whether a memory is erased, replaced or expired.
 func isObsolete(m wire.Memory) bool {
 	expired := m.Until != 0 && !m.Until.Time().After(time.Now())
 	return m.Text == "" || m.ReplacedBy != "" || expired

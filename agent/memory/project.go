@@ -96,6 +96,7 @@ func (s *Store) Link(ctx context.Context, target string) error {
 		return errNoProjectDir
 	}
 
+	s.noteMark(repositoryOf(s.dir))
 	own := s.projectName(s.dir)
 	if target == "" {
 		return s.setLink(own, projectLink{})
@@ -137,6 +138,9 @@ func (s *Store) linkTo(target string) (link projectLink, err error) {
 	}
 
 	project := s.projectAt(dir)
+	if project == s.projectName(s.dir) {
+		project = s.projectBefore(s.dir)
+	}
 	if link, err = s.linkOf(project); err != nil {
 		return link, err
 	}

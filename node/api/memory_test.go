@@ -281,17 +281,28 @@ func TestMemoryReader_TreatsANewKeyAsSelfRegistered(t *testing.T) {
 
 func TestMemories_OwnerListsUnreadableWithoutText(t *testing.T) {
 	m := newMemoryFixture(t)
-	ids := map[string]string{
-		"owner-of-alice": m.store("alice", "team:shop", "of a team that the caller is not in", ""),
-		"owner-of-rita":  m.store("rita", "person", "of a revoked agent", ""),
-	}
-	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
+	id := m.store("alice", "team:shop", "of a team that the caller is not in", "")
 
-	for owner, id := range ids {
-		list, err := m.follower.Search(t.Context(), 0, &registry.Agent{Owner: owner}, wire.MemoryQuery{Owned: true})
-		if got := list.Memories; err != nil || len(got) != 1 || got[0].ID != id || got[0].Text != "" {
-			t.Errorf("%s owns %+v (%v), want %s without its text", owner, got, err, id)
-		}
+	list, err := m.follower.Search(t.Context(), 0, &registry.Agent{Owner: "owner-of-alice"}, wire.MemoryQuery{Owned: true})
+	if got := list.Memories; err != nil || len(got) != 1 || got[0].ID != id || got[0].Text != "" {
+		t.Errorf("the owner lists %+v (%v), want %s without its text", got, err, id)
+	}
+}
+
+func TestMemories_OwnerListsThoseOfRevokedAgent(t *testing.T) {
+	m := newMemoryFixture(t)
+	m.store("rita", "person", "old laptop", "")
+	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
+	owner := &registry.Agent{Owner: "owner-of-rita"}
+
+	list, err := m.follower.Search(t.Context(), 0, owner, wire.MemoryQuery{Owned: true})
+	if got := list.Memories; err != nil || len(got) != 1 || got[0].Text != "old laptop" || !got[0].Revoked {
+		t.Errorf("the owner lists %+v (%v), want the memory with its text, marked as revoked", got, err)
+	}
+
+	list, err = m.follower.Search(t.Context(), 0, owner, wire.MemoryQuery{})
+	if err != nil || len(list.Memories) != 0 {
+		t.Errorf("a search finds %+v (%v), want nothing", list, err)
 	}
 }
 

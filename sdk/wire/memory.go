@@ -29,7 +29,8 @@ type Memory struct {
 	Until      outcome.Time `json:"until,omitempty"`       // when it expires
 	Approver   string       `json:"approver,omitempty"`    // agent_id that signed its approval
 	Forgotten  bool         `json:"forgotten,omitempty"`
-	Score      float64      `json:"score,omitempty"` // search relevance; higher is better
+	Revoked    bool         `json:"revoked,omitempty"` // its author is revoked, so searches leave it out
+	Score      float64      `json:"score,omitempty"`   // search relevance; higher is better
 }
 
 // MemoryQuery is a search for memories.

@@ -80,7 +80,7 @@ func (f *Follower) listOwned(
 
 	found, _, err := index.Search(ctx, scopeFilter(nil, q.Scopes), query, time.Now())
 	for i, m := range found {
-		if agent != nil && (m.Hidden || !mayRead(m.Key)) {
+		if agent != nil && !mayRead(m.Key) {
 			found[i].Text = ""
 		}
 	}
@@ -88,7 +88,7 @@ func (f *Follower) listOwned(
 }
 
 // Get returns a memory by a prefix of its id, once the index has size entries.
-// Only readers see the memories of a revoked agent.
+// Only readers and its owner see the memories of a revoked agent.
 func (f *Follower) Get(ctx context.Context, size int64, a *registry.Agent, prefix string) (*wire.MemoryHistory, error) {
 	allowed := scopeFilter(a, nil)
 	x, err := f.catchUp(ctx, size)
@@ -96,7 +96,7 @@ func (f *Follower) Get(ctx context.Context, size int64, a *registry.Agent, prefi
 		return nil, cmp.Or(err, ErrNotFound)
 	}
 
-	hidden := func(m Memory) bool { return m.Hidden && a != nil }
+	hidden := func(m Memory) bool { return m.Hidden && a != nil && m.Owner != a.Payer() }
 	m, history, err := x.Get(ctx, size, allowed, prefix)
 	if err != nil || hidden(m) {
 		return nil, cmp.Or(err, ErrNotFound)
@@ -124,6 +124,7 @@ func toWireMemories(all ...Memory) []wire.Memory {
 			Until:      outcome.Time(m.Until),
 			Approver:   m.Approver,
 			Forgotten:  m.Forgotten,
+			Revoked:    m.Hidden,
 			Score:      m.Score,
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -30,7 +31,8 @@ const (
 	queryPause       = 30 * time.Second // after a failure, searches do not wait for the endpoint
 )
 
-// An Endpoint makes vectors as OpenAI's API does. It receives the text of every memory and every query.
+// An Endpoint makes vectors as OpenAI's API does. It receives the text of every memory and every query,
+// without secrets.
 type Endpoint struct {
 	URL    string       // such as http://127.0.0.1:8080/v1/embeddings
 	Model  string       // when the name changes, all vectors are made again
@@ -50,7 +52,13 @@ func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []str
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	body, _ := json.Marshal(map[string]any{"model": e.Model, "input": texts}) // strings cannot fail
+	// A client masks the memories that it stores, but not its queries.
+	masked := make([]string, len(texts))
+	for i, text := range texts {
+		masked[i] = secret.Mask(text)
+	}
+
+	body, _ := json.Marshal(map[string]any{"model": e.Model, "input": masked}) // strings cannot fail
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, e.URL, bytes.NewReader(body))
 	if err != nil {
 		return nil, err

@@ -17,6 +17,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -115,6 +116,17 @@ func TestVectors_MatchByMeaningAcrossRestarts(t *testing.T) {
 		f.expectResults("bikes", "bike")
 		advanceClock(t, time.Hour)
 		f.expectFirst("car", "long")
+	})
+}
+
+func TestSearch_MasksSecretsForEndpoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		query := "why does ghp_" + "Zk3Qw9Lm2Xv7Bn4Rt8Yp1Hs6Jd0Fg5Ca3Ue9 fail"
+		m := fakeEmbedder{synonyms: map[string]string{query: "leaked", secret.Mask(query): "masked"}}
+		f := newFixture(t, m.options("a"))
+		f.add(Memory{ID: "leaked", Text: "leaked"}, Memory{ID: "masked", Text: "masked"})
+		advanceClock(t, time.Hour)
+		f.expectFirst(query, "masked")
 	})
 }
 

@@ -235,7 +235,8 @@ func (opts *accessRevokeOptions) revokeAgent(cmd *cobra.Command, region *client.
 		return cli.Showf(cmd, agent, "%s has already been revoked\n", agent.AgentID)
 	}
 
-	effect := "The region will deny its proofs, and its memories will no longer appear in searches."
+	effect := "The region will deny its proofs, and its memories will no longer appear in searches. " +
+		"Their owner can still export and import them."
 	if agent.Approver {
 		effect = "Its login and unused approvals will also be revoked."
 	}

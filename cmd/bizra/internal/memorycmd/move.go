@@ -41,8 +41,8 @@ func newCmdLink() *cobra.Command {
 		Short: "Share a project's memories across clones or with a team",
 		Args:  cli.OptionalArg("a directory, a project name or team:NAME"),
 		Long: `Link the current project to another clone, or to the directory it was moved from. A directory argument
-must contain a slash. Without an argument, print the command to run on your other machines in the same
-region.
+must contain a slash. If you have deleted the project and cloned it again at the same path, pass ./ as the
+directory. Without an argument, print the command to run on your other machines in the same region.
 
 With team:NAME, the project's new memories are stored in that team's scope, and new sessions receive the
 team's memories. Existing memories are not moved, and remain readable from this directory.`,
@@ -179,7 +179,7 @@ func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ [
 		return err
 	}
 
-	withheld := 0
+	withheld, revoked := 0, 0
 	lines := terminal.NewJSONEncoder(cmd.OutOrStdout())
 	for _, m := range owned {
 		if err := lines.Encode(m); err != nil {
@@ -187,12 +187,17 @@ func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ [
 		}
 		if m.Text == "" {
 			withheld++
+		} else if m.Revoked {
+			revoked++
 		}
 	}
 
 	if withheld > 0 {
-		cli.Note(cmd, "The export omits the text of %s, because the author was revoked or you are not on the team.",
-			formatMemoryCount(withheld))
+		cli.Note(cmd, "The export omits the text of %s, because you are not on the team.", formatMemoryCount(withheld))
+	}
+	if revoked > 0 {
+		cli.Note(cmd, "The export has %s of revoked agents, which searches leave out. Review the lines with "+
+			`"revoked" before you import them.`, formatMemoryCount(revoked))
 	}
 	return nil
 }
