@@ -277,8 +277,9 @@ func (o *Options) readSecret(option, hint string) (string, error) {
 // logReceiver returns the receiver of the calls in a node's index.
 func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 	to := otlp.ReceiverOf(otlp.Logs, o.otlpLogs, os.Getenv)
-	if to.URL == "" {
-		return to, nil
+	isOnlyCommon := o.otlpLogs == "" && os.Getenv("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT") == ""
+	if to.URL == "" || (index == "" && isOnlyCommon) {
+		return otlp.Receiver{}, nil
 	}
 	if err := to.Validate(); err != nil {
 		return to, usage.Errorf("--otlp-logs: %v", err)

@@ -134,10 +134,10 @@ func NewOptions() *Options {
 		"path to a file that contains the API key for the embeddings endpoint")
 	flags.StringVar(&opts.otlpLogs, "otlp-logs", "",
 		"export the audit log to this OpenTelemetry receiver, such as https://collector:4318; "+
-			"set on one node per region (default: $OTEL_EXPORTER_OTLP_LOGS_ENDPOINT)")
+			"set on one node per region (default: $OTEL_EXPORTER_OTLP_LOGS_ENDPOINT or $OTEL_EXPORTER_OTLP_ENDPOINT)")
 	flags.StringVar(&opts.otlpTraces, "otlp-traces", "",
 		"export spans of traced proofs to this OpenTelemetry receiver; set on all nodes (default: "+
-			"$OTEL_EXPORTER_OTLP_TRACES_ENDPOINT)")
+			"$OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or $OTEL_EXPORTER_OTLP_ENDPOINT)")
 	flags.StringArrayVar(&opts.webhooks, "approval-webhook", nil,
 		"webhook to notify when a team's approval is pending or decided, as `TEAM=URL` or TEAM=/FILE "+
 			"containing the URL; * matches all calls; can be repeated; set on all voters")

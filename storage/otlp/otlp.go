@@ -26,6 +26,10 @@ const (
 	interval = 5 * time.Second
 	batchMax = 512 // calls in one request
 	pauseMax = time.Minute
+
+	// faultsMax is how often a call must get status 500 right after another one was accepted, before it is dropped. A
+	// receiver that fails at random loses no call, and one that a call always crashes does not block the others.
+	faultsMax = 100
 )
 
 // Config configures an [Exporter] or a [TraceExporter].
@@ -58,6 +62,8 @@ type Exporter struct {
 	to       *sender
 	interval time.Duration
 	batch    int // calls in the next request; smaller after the receiver has refused some
+
+	suspect, faults int64 // the number of the call that has last got status 500, and how often; see [faultsMax]
 
 	sent, refused prometheus.Counter
 }
@@ -180,8 +186,15 @@ func (e *Exporter) dropRefusedCall(ctx context.Context, refused callindex.Unsent
 		return err
 	}
 
+	if e.suspect != refused.Number {
+		e.suspect, e.faults = refused.Number, 0
+	}
+
 	one := []callindex.Unsent{refused}
 	switch err := e.send(ctx, one); { // the receiver may have recovered meanwhile
+	case errors.Is(err, errFault) && e.faults < faultsMax:
+		e.faults++
+		return nil
 	case errors.Is(err, errRefused):
 		e.refused.Inc()
 		e.cfg.Log.Warn("the log receiver rejected a call; it will not be retried", "call", refused.ID, "error", err)

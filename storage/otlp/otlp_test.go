@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -268,6 +269,16 @@ func TestExporter_DeliversOnceDespiteReceiverFailures(t *testing.T) {
 		}
 	}
 
+	failAt := func(id string, times int) func([]*logs.LogRecord) (int, int64) {
+		return func(records []*logs.LogRecord) (int, int64) {
+			if has(records, id) && times > 0 {
+				times--
+				return http.StatusInternalServerError, 0
+			}
+			return http.StatusOK, 0
+		}
+	}
+
 	for _, c := range []struct {
 		name       string
 		respond    func([]*logs.LogRecord) (int, int64)
@@ -281,6 +292,8 @@ func TestExporter_DeliversOnceDespiteReceiverFailures(t *testing.T) {
 		{"the token was wrong", failFirst(5, http.StatusUnauthorized), "", nil, 8},
 		{"it recovers after it refused a record alone", failFirst(8, http.StatusInternalServerError), "", nil, 12},
 		{"it fails at everything for a while", failFirst(9, http.StatusInternalServerError), "", nil, 12},
+		{"it fails at a record many times", failAt("700", faultsMax/2), "", nil, faultsMax / 2},
+		{"it always fails at a record", failAt("700", math.MaxInt), "", []string{"700 allowed"}, faultsMax},
 		{"it takes a hundred records at a time", func(records []*logs.LogRecord) (int, int64) {
 			if len(records) > 100 {
 				return http.StatusRequestEntityTooLarge, 0

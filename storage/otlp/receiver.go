@@ -5,11 +5,16 @@ import (
 	"cmp"
 	"compress/gzip"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,6 +41,11 @@ type Receiver struct {
 	Headers string `json:"headers,omitempty"` // name=value,name=value with %-encoded values; may contain a token
 	// WithoutCommands leaves out the text of calls, in which masking may have missed a secret.
 	WithoutCommands bool `json:"without_commands,omitempty"`
+
+	// These are the absolute paths of optional PEM files: the trusted roots, and the client's certificate and key.
+	Certificate       string `json:"certificate,omitempty"`
+	ClientCertificate string `json:"client_certificate,omitempty"`
+	ClientKey         string `json:"client_key,omitempty"`
 }
 
 // Kinds of data, as in the standard environment variables.
@@ -45,12 +55,53 @@ const (
 )
 
 // ReceiverOf returns a receiver with this URL. If the URL is empty, it comes from the standard environment variables.
-// Headers always come from there, so that no list of processes shows a token.
+// Headers and certificates always come from there, so that no list of processes shows a token.
 func ReceiverOf(kind, address string, getenv func(string) string) Receiver {
-	return Receiver{
-		URL:     cmp.Or(address, getenv("OTEL_EXPORTER_OTLP_"+kind+"_ENDPOINT")),
-		Headers: cmp.Or(getenv("OTEL_EXPORTER_OTLP_"+kind+"_HEADERS"), getenv("OTEL_EXPORTER_OTLP_HEADERS")),
+	const prefix = "OTEL_EXPORTER_OTLP_"
+	setting := func(name string) string { return cmp.Or(getenv(prefix+kind+"_"+name), getenv(prefix+name)) }
+	file := func(name string) (path string) {
+		if path = setting(name); path != "" {
+			path, _ = filepath.Abs(path) // the service has another working directory
+		}
+		return path
 	}
+
+	// The common endpoint may be meant for other programs, or for another kind of data.
+	exporters := strings.Split(cmp.Or(getenv("OTEL_"+kind+"_EXPORTER"), "otlp"), ",")
+	isWanted := slices.Contains(exporters, "otlp") && !strings.EqualFold(getenv("OTEL_SDK_DISABLED"), "true")
+	common := ""
+	if base := getenv(prefix + "ENDPOINT"); base != "" && isWanted && setting("PROTOCOL") != "grpc" {
+		common = strings.TrimSuffix(base, "/") + "/v1/" + strings.ToLower(kind)
+	}
+
+	return Receiver{
+		URL:               cmp.Or(address, getenv(prefix+kind+"_ENDPOINT"), common),
+		Headers:           setting("HEADERS"),
+		Certificate:       file("CERTIFICATE"),
+		ClientCertificate: file("CLIENT_CERTIFICATE"),
+		ClientKey:         file("CLIENT_KEY"),
+	}
+}
+
+// loadTLS reads the receiver's certificates.
+func (r Receiver) loadTLS() (*tls.Config, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if r.Certificate != "" {
+		roots, err := os.ReadFile(r.Certificate)
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(roots) {
+			err = cmp.Or(err, errors.New("not a PEM certificate"))
+			return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_CERTIFICATE: %w", err)
+		}
+	}
+
+	if r.ClientCertificate != "" || r.ClientKey != "" {
+		pair, err := tls.LoadX509KeyPair(r.ClientCertificate, r.ClientKey)
+		if err != nil {
+			return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and _CLIENT_KEY: %w", err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return config, nil
 }
 
 // Validate returns an error if the receiver is not valid.
@@ -84,6 +135,9 @@ func (r Receiver) header() (http.Header, error) {
 // errRefused indicates that the receiver refuses these records, and would refuse them again.
 var errRefused = errors.New("the receiver rejected the records")
 
+// errFault is [errRefused] for status 500, whose cause may be the records or a passing fault of the receiver.
+var errFault = fmt.Errorf("%w, or failed", errRefused)
+
 // busyError indicates that the receiver accepts nothing at the moment.
 type busyError struct {
 	retryAfter time.Duration // 0 if the receiver did not say
@@ -116,6 +170,10 @@ func newSender(r Receiver, path, version string) (*sender, error) {
 	headers.Set("User-Agent", "bizra/"+version)
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:errcheck // it always has this type
 	transport.MaxIdleConns = 1
+	if transport.TLSClientConfig, err = r.loadTLS(); err != nil {
+		return nil, err
+	}
+
 	// A redirect could send a token to another host.
 	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &sender{
@@ -156,9 +214,10 @@ func (s *sender) send(ctx context.Context, m proto.Message) (response []byte, er
 
 	err = fmt.Errorf("%s returned %s: %.200q", s.address, resp.Status, response)
 	switch resp.StatusCode {
-	case http.StatusBadRequest, http.StatusRequestEntityTooLarge,
-		http.StatusUnprocessableEntity, http.StatusInternalServerError:
+	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
 		return nil, fmt.Errorf("%w: %w", errRefused, err)
+	case http.StatusInternalServerError:
+		return nil, fmt.Errorf("%w: %w", errFault, err)
 	}
 	// This includes a wrong token or path, which somebody will correct.
 	return nil, &busyError{parseRetryAfter(resp.Header.Get("Retry-After"), time.Now()), err}

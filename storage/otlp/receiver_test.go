@@ -1,9 +1,18 @@
 package otlp
 
 import (
+	"encoding/pem"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	logs "go.opentelemetry.io/proto/slim/otlp/logs/v1"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestReceiverOf(t *testing.T) {
@@ -45,6 +54,34 @@ func TestRetryAfterOf(t *testing.T) {
 	} {
 		if got := parseRetryAfter(text, noon); got != want {
 			t.Errorf("Retry-After %q: %v, want %v", text, got, want)
+		}
+	}
+}
+
+func TestReceiverOf_ReadsCommonEndpoint(t *testing.T) {
+	for other, want := range map[string]string{
+		"": "https://a.example/otlp/v1/logs",
+		"OTEL_EXPORTER_OTLP_LOGS_ENDPOINT=https://b.example": "https://b.example",
+		"OTEL_EXPORTER_OTLP_PROTOCOL=grpc":                   "",
+		"OTEL_LOGS_EXPORTER=none":                            "",
+	} {
+		name, value, _ := strings.Cut(other, "=")
+		variables := map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": "https://a.example/otlp/", name: value}
+		check.Equal(t, ReceiverOf(Logs, "", func(name string) string { return variables[name] }).URL, want)
+	}
+}
+
+func TestSender_TrustsConfiguredCertificate(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer server.Close()
+	path := filepath.Join(t.TempDir(), "root.pem")
+	check.NoError(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
+
+	for _, certificate := range []string{path, ""} {
+		variables := map[string]string{"OTEL_EXPORTER_OTLP_CERTIFICATE": certificate}
+		s := check.Must(newSender(ReceiverOf(Logs, server.URL, func(name string) string { return variables[name] }), logsPath, "test"))
+		if _, err := s.send(t.Context(), &logs.LogsData{}); (err == nil) != (certificate != "") {
+			t.Errorf("with the certificate %q, the error is %v", certificate, err)
 		}
 	}
 }

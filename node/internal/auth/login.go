@@ -213,6 +213,7 @@ func (l *LoginHandler) redirectToProvider(w http.ResponseWriter, r *http.Request
 
 func (l *LoginHandler) oauthConfig(r *http.Request, d *providerMetadata) oauth2.Config {
 	c := d.oauth
+	c.Scopes = l.control.provider.chooseScopes(d.scopes)
 	c.RedirectURL = l.control.provider.Callback
 	if c.RedirectURL == "" {
 		c.RedirectURL = "http://" + r.Host + callbackPath
@@ -234,6 +235,12 @@ func (l *LoginHandler) handleCallback(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		l.renderLoginPage(w, r, http.StatusForbidden, fmt.Sprintf("Sign-in failed: %v. Try again.", err))
+		return
+	}
+	if id.Role == 0 && id.omittedClaim != "" {
+		l.renderLoginPage(w, r, http.StatusForbidden, fmt.Sprintf(
+			"The provider left the claim %s of %s out of the token, probably because it has too many values. "+
+				"Ask its administrator to send only those for this application.", id.omittedClaim, id.Name))
 		return
 	}
 	if id.Role == 0 {

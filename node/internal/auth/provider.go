@@ -11,9 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -92,7 +94,8 @@ type providerMetadata struct {
 	at       time.Time
 	op       *oidc.Provider
 	verifier *oidc.IDTokenVerifier
-	oauth    oauth2.Config
+	oauth    oauth2.Config // without scopes; see [provider.chooseScopes]
+	scopes   []string      // that the provider supports
 }
 
 func newProvider(cfg Provider) (*provider, error) {
@@ -158,21 +161,34 @@ func (p *provider) discover(ctx context.Context) (*providerMetadata, error) {
 		return nil, p.err
 	}
 
-	scopes := []string{oidc.ScopeOpenID}
-	for _, s := range []string{"profile", "email", "groups"} {
-		if slices.Contains(says.Scopes, s) {
-			scopes = append(scopes, s)
-		}
-	}
-
 	p.found = &providerMetadata{
 		at:       time.Now(),
 		op:       op,
 		verifier: op.VerifierContext(oidc.ClientContext(ctx, p.keys), &oidc.Config{ClientID: p.Client}),
-		oauth:    oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: op.Endpoint(), Scopes: scopes},
+		oauth:    oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: op.Endpoint()},
+		scopes:   says.Scopes,
 	}
 
 	return p.found, nil
+}
+
+// chooseScopes returns the scopes for a person's name and for the active rules. A provider may support others that this
+// client must not request.
+func (p *provider) chooseScopes(supported []string) []string {
+	wanted := []string{"profile", "email"}
+	if p.readsClaim("group") {
+		wanted = append(wanted, "groups")
+	}
+
+	wanted = slices.DeleteFunc(wanted, func(scope string) bool { return !slices.Contains(supported, scope) })
+	return append([]string{oidc.ScopeOpenID}, wanted...)
+}
+
+// readsClaim reports whether an active rule reads a claim whose name contains a word.
+func (p *provider) readsClaim(word string) bool {
+	return slices.ContainsFunc(*p.rules.Load(), func(r Rule) bool {
+		return strings.Contains(strings.ToLower(r.Claim), word)
+	})
 }
 
 func (p *provider) identify(ctx context.Context, token string) (Identity, error) {
@@ -255,6 +271,8 @@ func parseMediaType(token string) (string, error) {
 type session struct {
 	Identity
 	Rules []Rule
+
+	omittedClaim string // a rule reads it, but the provider has only said where to fetch it
 }
 
 // verifiableClaims lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked
@@ -282,6 +300,9 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 		if r.Role > s.Role && hasClaim(claims, r.Claim, r.Value) {
 			s.Role = r.Role
 			s.Rules = []Rule{r}
+		}
+		if omitted, _ := claims["_claim_names"].(map[string]any); omitted[r.Claim] != nil {
+			s.omittedClaim = r.Claim
 		}
 	}
 
@@ -312,10 +333,10 @@ func addUserInfo(claims, info map[string]any) {
 // realm_access.roles.
 func hasClaim(claims map[string]any, claim, value string) bool {
 	switch v := claims[claim].(type) {
-	case string:
-		return v == value
+	case string, bool, float64:
+		return isClaimValue(v, value)
 	case []any:
-		return slices.Contains(v, any(value))
+		return slices.ContainsFunc(v, func(element any) bool { return isClaimValue(element, value) })
 	case nil:
 		for i, c := range claim {
 			if inner, ok := claims[claim[:i]].(map[string]any); c == '.' && ok && hasClaim(inner, claim[i+1:], value) {
@@ -324,4 +345,18 @@ func hasClaim(claims map[string]any, claim, value string) bool {
 		}
 	}
 	return false
+}
+
+// isClaimValue reports whether a rule's value is a claim's string, Boolean or number.
+func isClaimValue(claimed any, value string) bool {
+	const exactMax = 1 << 53
+
+	switch claimed := claimed.(type) {
+	case bool:
+		return strconv.FormatBool(claimed) == value
+	case float64:
+		return math.Abs(claimed) < exactMax && strconv.FormatFloat(claimed, 'f', -1, 64) == value
+	default:
+		return claimed == any(value)
+	}
 }

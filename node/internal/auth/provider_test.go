@@ -264,12 +264,28 @@ func TestSSO_ApproverNeedsSeparateReaderRule(t *testing.T) {
 	}
 }
 
+func TestSSO_RequestsGroupsOnlyIfRuleReadsThem(t *testing.T) {
+	c := newFakeProvider(t).newSSO(t)
+	for claim, want := range map[string]string{"email": "openid email", "groups": "openid email groups"} {
+		c.SetRules([]Rule{{Reader, claim, "x"}})
+		check.Equal(t, strings.Join(c.provider.chooseScopes([]string{"email", "groups", "phone"}), " "), want)
+	}
+}
+
+func TestSSO_NotesOverageOfClaim(t *testing.T) {
+	c := newFakeProvider(t).newSSO(t)
+	c.SetRules([]Rule{{Reader, "groups", "dev"}})
+	check.Equal(t, c.provider.sessionOf("ada", map[string]any{"_claim_names": map[string]any{"groups": "src1"}}).omittedClaim, "groups")
+}
+
 func TestRule_ParsesAndMatchesClaims(t *testing.T) {
 	claims := map[string]any{
 		"groups":                   []any{"dev", "sre"},
 		"email":                    "ada@example.org",
 		"https://example.org/team": "blue",
 		"realm_access":             map[string]any{"roles": []any{"admin"}},
+		"admin":                    true,
+		"levels":                   []any{3.0, 1234567890123456789.0},
 	}
 
 	for rule, want := range map[string]bool{
@@ -280,6 +296,10 @@ func TestRule_ParsesAndMatchesClaims(t *testing.T) {
 		"reader=realm_access.roles=admin":      true,
 		"reader=realm_access=admin":            false,
 		"reader=roles=admin":                   false,
+		"reader=admin=true":                    true,
+		"reader=admin=false":                   false,
+		"reader=levels=3":                      true,
+		"reader=levels=1234567890123456800":    false,
 	} {
 		r, err := ParseRule(rule)
 		if err != nil || hasClaim(claims, r.Claim, r.Value) != want {
