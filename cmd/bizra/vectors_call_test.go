@@ -255,7 +255,9 @@ func (f *forger) addRewrittenApprovalCases(s *shop, paid, other *payment) {
 		{"an approval that had expired", "approval", signed(action.ApprovalGrant, "until", s.Now)},
 		{"a standing approval as that of a call", "approval", signed(action.ApprovalGrant, "rule", "payment")},
 		{"an approval that the region denied", "approval", func(l []*entry.Entry) { l[granted].Outcome.Code = 6 }},
-		{"an approval beside a denied call", "approval", func(l []*entry.Entry) { l[ran].Outcome.Code = 6 }},
+		{"an approval beside a denied call", "approval", func(l []*entry.Entry) {
+			l[ran].Outcome.Code, l[ran].Outcome.Verdict = 6, outcome.Denied
+		}},
 		{"a bound approval for a private call", "approval", func(l []*entry.Entry) { l[ran].Analysis = nil }},
 		{"an outcome that names another approver", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Approver = "eve" }},
 		{"an outcome that names another approval", "approval", func(l []*entry.Entry) { l[ran].Outcome.Ruling.Grant-- }},

@@ -217,6 +217,10 @@ func (f *forger) addConstitutionCases() {
 	f.add("the constitution of another version", "entry", fed, b)
 
 	b.Constitution = nil
+	f.add("a header as the trusted document", "", fed, b)
+	f.Documents["header"] = string(firstDocument(fed).Header().Document)
+	f.Cases[len(f.Cases)-1].Document = "header"
+
 	b.Documents = []entry.Adoption{firstDocument(fed)}
 	f.add("a header", "", fed, b)
 	f.add("a whole document as a header", "document", fed, b,

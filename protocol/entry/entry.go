@@ -190,6 +190,9 @@ func parseEntry(data []byte, needsOutcome, isOpen bool) (*Entry, error) {
 	default:
 		o.Failf("unknown entry kind %q: a newer version of bizra may be able to read it", e.Kind)
 	}
+	if isOpen {
+		e.checkWritable(o, v)
+	}
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
@@ -204,4 +207,21 @@ func parseEntry(data []byte, needsOutcome, isOpen bool) (*Entry, error) {
 		return nil, fmt.Errorf("decode entry: not in canonical form")
 	}
 	return &e, nil
+}
+
+// checkWritable fails if no region writes the entry, which was read from whole. A node finds that out when it encodes
+// or replays the entry, but a verifier of bundles does neither.
+func (e *Entry) checkWritable(o *pci.Object, whole pci.Value) {
+	if _, has := whole.At("outcome").Get("added"); has && len(e.Outcome.Added) == 0 {
+		o.Failf("outcome.added is empty")
+	}
+	if _, has := whole.Get("input_analysis"); has && e.Analysis == nil {
+		o.Failf("input_analysis is null")
+	}
+
+	verdict := e.Outcome.Verdict
+	isAccepting := verdict == outcome.Allowed || verdict == outcome.Recorded
+	if verdict != "" && isAccepting != (e.Outcome.Code == pci.Success) {
+		o.Failf("the verdict %s contradicts outcome.code", verdict)
+	}
 }

@@ -47,12 +47,27 @@ func ReadAll(in io.Reader, path string, bytesMax int64, what string) ([]byte, er
 }
 
 // ReadDocument reads and checks a federation document.
-func ReadDocument(path string) (*federation.Document, error) {
+func ReadDocument(path string) (*federation.Document, error) { return readDocument(path, false) }
+
+// ReadDocumentOrHeader is [ReadDocument] for a verifier of bundles, which needs no constitution.
+func ReadDocumentOrHeader(path string) (*federation.Document, error) { return readDocument(path, true) }
+
+func readDocument(path string, acceptsHeader bool) (*federation.Document, error) {
 	text, err := Read(path, federation.DocumentBytesMax, Document,
 		"run `bizra federation show --json` to print a node's federation document")
 	if err != nil {
 		return nil, err
 	}
+
+	header, err := federation.ParseHeader(text)
+	if err == nil && acceptsHeader {
+		return header, nil
+	}
+	if err == nil {
+		return nil, fmt.Errorf("%s is only the header of a federation document, without its constitution: "+
+			"run `bizra federation show --json` to print a whole one", path)
+	}
+
 	d, err := federation.Parse(text)
 	if err != nil && IsReformatted(text, isDocument) {
 		return nil, fmt.Errorf("%s is not a valid federation document: %w", path, ErrReformatted)

@@ -8,7 +8,7 @@ import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
 import { checkSignature, checkAttachments, readEffects, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
 import { adoption, follow, hasSameKeys, headerOf, isLaterWithSameKeys, policyHash, readDocument } from "./verify/federation.js";
 import { checkPermission, type Expected } from "./verify/permission.js";
-import { anyObject, attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
+import { anyObject, attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, parseExactly, quote, text, utf8, where } from "./verify/json.js";
 
 export type { Approval, Call, Expected, Level };
 export type { Effect, Session, Tip } from "./verify/entry.js";
@@ -47,7 +47,7 @@ export interface Proved {
   index: number;
   /** The entry in canonical JSON, as stored in the ledger. */
   entry: string;
-  /** Undefined for entries created by the region. In data, integers above 2^53 are rounded. A call is accepted only if it was allowed. */
+  /** Undefined for entries created by the region. In data, an integer above 2^53 is a BigInt. A call is accepted only if it was allowed. */
   proof?: { digest: string; agent: string; key: string; action: string; data: Record<string, unknown>; accepted: boolean; reason: string };
   /** The tool of the entry's call. */
   tool?: string;
@@ -202,7 +202,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     const call = provenCall(e, attachments, end, !!session);
     const approval = provenApproval(e, attachments, grant, request);
     const proof = p && { digest: p.digest, agent: p.sender.agent_id, key: p.sender.public_key, action: p.payload.action,
-      data: JSON.parse(canonical(p.payload.data)), accepted, reason: p.outcome.reason };
+      data: parseExactly(canonical(p.payload.data)), accepted, reason: p.outcome.reason };
     return { attested: path.every((l) => l.cosigners.length), cosigners: last.cosigners, ledger: last.ledger, path, levelsNotChecked: above,
       region: c.region, index: Number(index), entry, proof, tool, effects, approver: approval?.approver, call, approval, attachments: attachments.map((t) => t.text), session, steps };
   } catch (e) {

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import * as sdk from "bizra/verify";
 import { digestOf, hexToBytes, signedProof, signedText } from "../dist/verify/crypto.js";
 import { headerOf } from "../dist/verify/federation.js";
-import { canonical, parse } from "../dist/verify/json.js";
+import { canonical, parse, parseExactly } from "../dist/verify/json.js";
 import { build, file } from "../page.js";
 
 const vectors = (name) => JSON.parse(readFileSync(new URL(`../../../test/testdata/vectors/${name}.json`, import.meta.url), "utf8"));
@@ -46,6 +46,10 @@ test("a valid bundle says what it proves", () => {
   assert.deepEqual([proved.proof.agent, proved.proof.action, proved.proof.data.session, proved.proof.accepted], ["alice", "session.open", "s1", true]);
   const tip = { hash: proved.proof.digest, state: "init", index: proved.index };
   assert.deepEqual(proved.session, { id: "s1", opener: "alice", agents: [], tips: [tip], last: tip, nodes: 1 });
+});
+
+test("a proof's data keeps every digit of an integer", () => {
+  assert.deepEqual(parseExactly("[1234567890123456789,7,0.5,1e+30]"), [1234567890123456789n, 7, 0.5, 1e30]);
 });
 
 test("a valid bundle says who approved", () => {

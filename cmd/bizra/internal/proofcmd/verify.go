@@ -103,7 +103,7 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 			"`bizra federation show --json` to print a node's copy, or `bizra login` to pin one")
 	}
 
-	doc, err := userfile.ReadDocument(opts.federation)
+	doc, err := userfile.ReadDocumentOrHeader(opts.federation)
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func chooseDocuments(path string, doc *federation.Document, data []byte) ([]*fed
 	var file string
 	_, err := verify.EarlierDocument(doc, version, func(version int64) (*federation.Document, error) {
 		file = filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", version))
-		earlier, err := userfile.ReadDocument(file)
+		earlier, err := userfile.ReadDocumentOrHeader(file)
 		versions = append(versions, earlier)
 		return earlier, err
 	})

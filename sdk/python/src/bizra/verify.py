@@ -385,6 +385,8 @@ def _check_entry(entry: Object, index: int, c: _Checkpoint) -> None:
     if entry["kind"] == "proof":
         forms.check(outcome, forms.PROOF_OUTCOME, "outcome")
         forms.check_envelope(envelope)
+        is_accepting = outcome.get("verdict") in ("allowed", "recorded")
+        need("verdict" not in outcome or is_accepting == (outcome["code"] == 0), "the verdict contradicts outcome.code")
         need(outcome["head"] in ("", envelope_digest(envelope)), "the head is not the digest of the proof")
     else:
         is_plain = envelope is None and not outcome.keys() & {"added", "code", "record", "ruling", "verdict"}

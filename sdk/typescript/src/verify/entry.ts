@@ -24,12 +24,15 @@ export const endorsements = list(object({ region: text(63), signature: hex(64) }
 const effect = open({
   does: text(16), what: text(16), where: text(16), origin: optional(text(16)), labels: optional(list(text(32), 65)), lost: optional(bool), whole: optional(bool),
 });
-const proofOutcome = open({
+const outcomeMembers = open({
   code: int(0n, 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
   verdict: optional(oneOf("allowed", "held", "denied", "recorded")), added: optional(list(effect, 33, 1)),
   agent: nullable(open({ name: optional(text(256)) })), fate: nullable(anyObject),
   ruling: nullable(open({ approval: text(16), approver: text(256), approved_by: optional(text(256)), grant: optional(int()) })),
 });
+
+const proofOutcome = where(outcomeMembers, "consistent in its verdict and its code",
+  ({ verdict, code }) => !verdict || ["allowed", "recorded"].includes(verdict) === (code === 0n));
 
 /** readEntry checks the fields of an entry that a verifier reads. proof is undefined unless that is the entry's kind. */
 export function readEntry(v: Json) {

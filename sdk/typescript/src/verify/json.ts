@@ -62,6 +62,10 @@ export function parse(input: string | Uint8Array, bytesMax: number, depthMax: nu
   return v;
 }
 
+/** parseExactly is JSON.parse, but returns a BigInt for an integer that a number would round. */
+export const parseExactly = (text: string) => JSON.parse(text, (_, value, { source = "" }: { source?: string } = {}) =>
+  !Number.isSafeInteger(value) && /^-?\d+$/.test(source) ? BigInt(source) : value);
+
 // Names are sorted by code point. JavaScript compares UTF-16 units, so move the surrogates behind all others.
 const sortKey = (s: string) => s.replace(/[\ud800-\uffff]/g, (c) => String.fromCharCode(c.charCodeAt(0) + (c < "\ue000" ? 0x2000 : -0x800)));
 
