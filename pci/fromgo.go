@@ -13,12 +13,18 @@ import (
 // Value, and slices and string-keyed maps of these. A float64 is formatted by [AppendFloat]. FromGo returns an error
 // for other types, invalid UTF-8, numbers that are not finite or not valid JSON, and values that exceed the envelope
 // limits.
-func FromGo(x any) (Value, error) {
+func FromGo(x any) (Value, error) { return FromGoWithin(x, Limits{}) }
+
+// UnsignedBytesMax limits a payload whose texts are not yet replaced by their digests.
+const UnsignedBytesMax = 512 << 10
+
+// FromGoWithin is [FromGo] with other limits, up to [UnsignedBytesMax].
+func FromGoWithin(x any, limits Limits) (Value, error) {
 	text, err := appendGo(make([]byte, 0, typicalEnvelopeBytes/2), x, 0)
 	if err != nil {
 		return Value{}, fmt.Errorf("creating a JSON value: %w", err)
 	}
-	v, err := Parse(text, Limits{})
+	v, err := Parse(text, limits)
 	if err != nil {
 		return Value{}, fmt.Errorf("creating a JSON value: %w", err)
 	}
@@ -32,8 +38,8 @@ func appendGo(dst []byte, value any, depth int) ([]byte, error) {
 	if depth > DepthMax {
 		return nil, Rejectf(RejectSchema, "arrays and objects are nested more than %d levels deep", DepthMax)
 	}
-	if len(dst) > EnvelopeBytesMax {
-		return nil, Rejectf(RejectSchema, "the canonical form exceeds the limit of %d bytes", EnvelopeBytesMax)
+	if len(dst) > UnsignedBytesMax {
+		return nil, Rejectf(RejectSchema, "the canonical form exceeds the limit of %d bytes", UnsignedBytesMax)
 	}
 
 	switch value := value.(type) {

@@ -81,7 +81,7 @@ type Request struct {
 
 // Command returns the call in one line, without secrets.
 func (req *Request) Command() string {
-	return redact.Command(req.Tool, req.Dir, leaderanalysis.Arguments(req.Input))
+	return redact.Command(req.Tool, req.Dir, leaderanalysis.ExactArguments(req.Input))
 }
 
 // Arguments returns the whole input as named values, even if it is not an object.

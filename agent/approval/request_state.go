@@ -88,6 +88,22 @@ func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 	}))
 }
 
+// WithdrawAll withdraws this machine's open requests before it leaves its region. It logs that even if the region does
+// not respond, because nobody can retry those calls there. A request that is not sent yet goes to the next region.
+func (m *Manager) WithdrawAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
+	defer cancel()
+
+	for _, req := range m.PendingCalls() {
+		current, err := m.State(ctx, req)
+		isOpen := err != nil || current.State == outcome.RequestPending || current.State == outcome.RequestApproved
+		if isOpen && !m.Note(req).Queued {
+			_ = m.endApproval(ctx, req.AgentID, req.Call) // it expires in any case
+			m.LogDecision(req, "", "", false)
+		}
+	}
+}
+
 // EndRequest removes a request that is no longer needed from the region's inbox, and deletes its local copy. Unlike
 // [Manager.Withdraw], it logs no denial.
 func (m *Manager) EndRequest(ctx context.Context, req *Request) error {

@@ -17,8 +17,10 @@ type Result struct {
 	Failed bool
 	// Uncertain means that the integration cannot see whether the call succeeded, unless Failed is set.
 	Uncertain bool
-	NotRun    bool   // the application stopped the call; set Failed too
-	Output    []byte // what the tool returned, or its error; usually JSON
+	// Interrupted means that the integration has stopped waiting, so the call has no result yet. It overrides Failed.
+	Interrupted bool
+	NotRun      bool   // the application stopped the call; set Failed too
+	Output      []byte // what the tool returned, or its error; usually JSON
 	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and another if the result
 	// contains a reported injection pattern. It may be nil.
 	Warn func(text string)
@@ -77,6 +79,7 @@ func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result R
 	outcome := record.Result{
 		Failed:           result.Failed,
 		Uncertain:        result.Uncertain,
+		Interrupted:      result.Interrupted,
 		NotRun:           result.NotRun,
 		Output:           result.Output,
 		UncheckedWarning: result.UncheckedWarning,

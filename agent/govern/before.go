@@ -235,6 +235,8 @@ func (p *pipeline) decideAttempt(ctx context.Context, att *record.Attempt) Decis
 	if err != nil {
 		return p.handleFault(ctx, att, err)
 	}
+
+	p.recorder.StoreGaps(ctx) // the store works again
 	if decision.Verdict == effect.Allow {
 		return decision
 	}

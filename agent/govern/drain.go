@@ -17,6 +17,7 @@ func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 	return g.home.Outbox().Serve(ctx, outbox.Callbacks{
 		Tidy: func() {
 			g.recorder.StoreLateDenials(ctx)
+			g.recorder.StoreGaps(ctx)
 			g.recorder.StoreOverdue(ctx, time.Now())
 			g.tracker.ForgetIdle(ctx)
 			g.deleteExpiredFiles()
@@ -28,6 +29,7 @@ func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 // Flush tidies the home, and submits all records now; see [outbox.Outbox.Flush].
 func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 	g.recorder.StoreLateDenials(ctx)
+	g.recorder.StoreGaps(ctx)
 	g.deleteExpiredFiles()
 	return g.home.Outbox().Flush(ctx)
 }

@@ -4,17 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/durable"
 )
 
 // If the governor itself fails, for example because the disk is full or the configuration is wrong, harmful calls must
 // not run. But the agent must still be able to work, because it often finds the fault. So a call that only reads and
-// that no rule forbids runs without a record. All other calls are denied, with an explanation.
+// that no rule forbids runs, and leaves a gap in the ledger. All other calls are denied, with an explanation.
 
 // handleFault returns the decision for a tool call whose attempt could not be stored, and tries to log it. Logging
 // succeeds if only the outbox is full.
@@ -51,6 +54,10 @@ func (p *pipeline) handleFault(ctx context.Context, att *record.Attempt, fault e
 // DecideWithoutHome returns the decision for a call if [homedir.Open] has failed for dir. It applies the built-in
 // rules.
 func DecideWithoutHome(call *policy.Call, dir string, fault error) Decision {
+	if !call.CheckOnly && dir != "" && !homefile.IsMissing(filepath.Join(dir, store.File)) {
+		store.AddUnrecorded(dir, call.Agent, 1)
+	}
+
 	ruled := policy.EvaluateByDefault(call, dir)
 	decision := decideOnFault(call, ruled, fault)
 	decision.Rule = ruled.Rule

@@ -182,3 +182,38 @@ func wantNoText(t *testing.T, text, part string) {
 		t.Errorf("got %q, want it without %q", text, part)
 	}
 }
+
+func TestFault_UnrecordedReadsLeaveGap(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	governtest.RunCall(t, h, governtest.ShellCall(t, "t0", "ls"))
+	nextSerial := func() (number int64) {
+		governtest.UpdateStore(t, h, func(tx *store.Tx) { number = tx.NextSerial(h.AgentID("planner")).Number })
+		return number
+	}
+	before := nextSerial()
+
+	path := h.Path(store.File)
+	h.Close()
+	check.NoError(t, os.Rename(path, path+".away"), os.Mkdir(path, 0o700))
+	for i := range 40 {
+		governtest.WantVerdict(t, h, "a read", governtest.ShellCall(t, fmt.Sprint("r", i), "ls"), effect.Allow)
+	}
+	check.Equal(t, store.Unrecorded(h.Dir), map[string]int64{"planner": 40})
+
+	check.NoError(t, os.Remove(path), os.Rename(path+".away", path))
+	items := governtest.OutboxLen(t, h)
+	governtest.WantVerdict(t, h, "a later call", governtest.ShellCall(t, "t1", "ls"), effect.Allow)
+	check.Equal(t, store.Unrecorded(h.Dir), map[string]int64{})
+
+	// Each new item has used a serial, and so has this test.
+	check.Equal(t, nextSerial()-before-int64(governtest.OutboxLen(t, h)-items)-1, 40)
+}
+
+func TestBefore_LogsNumbersExactly(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	governtest.RunCall(t, h, governtest.NewCall(t, "get_message", `{"id":1234567890123456789}`))
+
+	line := governtest.LogLines(t, h)[0]
+	check.Equal(t, string(line.Input), `{"id":1234567890123456789}`)
+	wantText(t, line.Command, "1234567890123456789")
+}

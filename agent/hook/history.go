@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
@@ -338,8 +339,8 @@ func (h *History) projectOf(dir, home string) (root string) {
 
 // maskedArguments returns the command of a call, or else all its arguments, without credentials.
 func maskedArguments(input []byte) string {
-	var args map[string]any
-	_ = json.Unmarshal(input, &args) // broken arguments are not shown
+	parsed, _ := policy.ParseInput(input) // broken arguments are not shown
+	args := leaderanalysis.ExactArguments(parsed)
 	if command, ok := args["command"].(string); ok {
 		return secret.Mask(command)
 	}

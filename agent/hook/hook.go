@@ -205,6 +205,7 @@ func resultOf(e *agentcli.Event, a *agentcli.Response) govern.Result {
 		a.Context = strings.TrimSpace(a.Context + " " + text)
 		a.Warning = a.Context
 	}}
+	r.Interrupted = e.Interrupted
 	if cli := agentcli.Lookup(e.CLI); cli != nil {
 		r.UncheckedWarning = cli.UncheckedWarning
 	}

@@ -25,21 +25,25 @@ const (
 	listPagesMax  = 100
 	definitionTTL = time.Minute // a server need not announce changes
 	toolsBytesMax = 16 << 20
+
+	lateResultTimeout = 10 * time.Minute // for which the stream of a canceled call stays open
 )
 
-// call is a tool call or resource read that was allowed. It is parked while the server waits for input, or runs it as
-// a task.
+// call is a tool call or resource read that was allowed. It is parked while the server waits for input, runs it as a
+// task, or may still respond after a cancellation.
 type call struct {
 	policy.Call
 	bytes       int
 	schema      pci.Value
 	state, task pci.Value // of a parked call: its requestState or its taskId
+	canceled    *request  // or the request that the client has canceled
 }
 
 type result struct {
 	call   *call // nil if no call has ended
-	failed bool
 	output pci.Value
+
+	failed, interrupted, notRun bool // see [govern.Result]
 }
 
 // tool is an entry of tools/list.
@@ -63,7 +67,7 @@ func (p *proxy) dispatchCall(ctx context.Context, r *request) {
 	}
 	p.mu.Unlock()
 	if !wanted {
-		p.queueResult(c, true, pci.Value{})
+		p.queueResult(result{call: c, failed: true, notRun: true})
 	} else if c == nil {
 		p.write(p.Out, response)
 	}
@@ -110,7 +114,8 @@ func (p *proxy) evaluateCall(ctx context.Context, req *request) (*call, []byte) 
 	if state.Kind() != pci.NullKind || hasField(req.params, "inputResponses") {
 		p.mu.Lock()
 		earlier := p.takeParked(func(e *call) bool {
-			return e.task == pci.Value{} && e.Tool == pending.Tool && e.Input == input && e.state == state
+			awaitsInput := e.task == pci.Value{} && e.canceled == nil
+			return awaitsInput && e.Tool == pending.Tool && e.Input == input && e.state == state
 		})
 		p.mu.Unlock()
 
@@ -287,7 +292,7 @@ func (p *proxy) fetchDefinition(ctx context.Context, r *request, name string) pc
 	return p.tools[name].definition
 }
 
-// storeToolsPage stores a page of tools/list. It needs p.mu, as do park, take, takeTask and endedTaskResult.
+// storeToolsPage stores a page of tools/list. It needs p.mu, as do all functions of parked calls.
 func (p *proxy) storeToolsPage(page pci.Value, bytes int) {
 	p.toolsBytes += bytes
 	if p.toolsBytes > toolsBytesMax {
@@ -299,8 +304,7 @@ func (p *proxy) storeToolsPage(page pci.Value, bytes int) {
 	}
 }
 
-// parkCall keeps a call if the response is not its result yet. The oldest calls make room, and the session's end
-// records them without a result.
+// parkCall keeps a call if the response is not its result yet.
 func (p *proxy) parkCall(r *request, reply pci.Value) bool {
 	c := r.call
 	switch kind := reply.At("resultType").String(); {
@@ -314,8 +318,14 @@ func (p *proxy) parkCall(r *request, reply pci.Value) bool {
 		return false
 	}
 
-	r.call.bytes = len(r.line) + len(reply.AppendCanonical(nil))
-	p.parked = append(p.parked, r.call)
+	p.park(c, len(r.line)+len(reply.AppendCanonical(nil)))
+	return true
+}
+
+// park keeps a call of some size. The oldest calls make room, and the session's end records them without a result.
+func (p *proxy) park(c *call, bytes int) {
+	c.bytes = bytes
+	p.parked = append(p.parked, c)
 	for i, held := len(p.parked)-1, 0; i >= 0; i-- {
 		held += p.parked[i].bytes
 		if held > heldBytesMax || len(p.parked)-i > requestsMax {
@@ -323,8 +333,36 @@ func (p *proxy) parkCall(r *request, reply pci.Value) bool {
 			break
 		}
 	}
+}
 
-	return true
+// cancelRequest ends the client's wait for a request. A server may complete a call all the same, so that is parked.
+func (p *proxy) cancelRequest(r *request) {
+	switch {
+	case !r.sent: // the evaluator's queue still holds it, so its bytes must count
+		r.end()
+		return
+	case r.call == nil:
+		p.untrackRequest(r)
+		return
+	case p.negotiated == "": // since 2026-07-28, the end of a request's stream is its cancellation
+		r.end()
+	default:
+		time.AfterFunc(lateResultTimeout, r.end)
+	}
+
+	delete(p.open, keyOf(r.id))
+	r.call.canceled = r
+	p.park(r.call, len(r.line))
+}
+
+// takeCanceled returns the canceled request with an id, and forgets it. It returns nil if there is none.
+func (p *proxy) takeCanceled(id pci.Value) (r *request) {
+	c := p.takeParked(func(c *call) bool { return c.canceled != nil && keyOf(c.canceled.id) == keyOf(id) })
+	if c != nil {
+		r, c.canceled = c.canceled, nil
+		r.end()
+	}
+	return r
 }
 
 // takeParked removes and returns a parked call, or nil.
@@ -347,7 +385,7 @@ func (p *proxy) endedTaskResult(id, task pci.Value) result {
 	case status == "completed" && hasField(task, "result"):
 		return resultOf(p.takeTask(id), task)
 	case status == "failed" || status == "cancelled":
-		return result{p.takeTask(id), true, task}
+		return result{call: p.takeTask(id), output: task, failed: true, interrupted: status == "cancelled"}
 	}
 	return result{}
 }
@@ -355,15 +393,15 @@ func (p *proxy) endedTaskResult(id, task pci.Value) result {
 // resultOf reads the field result or error of a response or a task.
 func resultOf(c *call, v pci.Value) result {
 	if output, ok := v.Get("result"); ok && v.At("error").Kind() == pci.NullKind {
-		return result{c, output.At("isError").Bool(), output}
+		return result{call: c, output: output, failed: output.At("isError").Bool()}
 	}
-	return result{c, true, v.At("error")}
+	return result{call: c, output: v.At("error"), failed: true}
 }
 
-// queueResult queues the result of a call for the record, unless c is nil. The client does not wait for the disk.
-func (p *proxy) queueResult(c *call, failed bool, output pci.Value) {
-	if c != nil {
-		p.results <- func(ctx context.Context) { p.reportResult(ctx, result{c, failed, output}) }
+// queueResult queues the result of a call for the record, unless it has no call. The client does not wait for the disk.
+func (p *proxy) queueResult(r result) {
+	if r.call != nil {
+		p.results <- func(ctx context.Context) { p.reportResult(ctx, r) }
 	}
 }
 
@@ -381,8 +419,13 @@ func (p *proxy) recordResults(ctx context.Context) {
 }
 
 func (p *proxy) reportResult(ctx context.Context, r result) {
-	output := r.output.AppendCanonical(nil)
-	err := p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
+	err := p.Governor.After(ctx, &r.call.Call, govern.Result{
+		Failed:      r.failed,
+		Interrupted: r.interrupted,
+		NotRun:      r.notRun,
+		Output:      r.output.AppendCanonical(nil),
+		Warn:        p.warn,
+	})
 	if err != nil {
 		p.warn("failed to record the result of " + r.call.Tool + ": " + record.ExplainFault(err))
 		return
@@ -390,5 +433,7 @@ func (p *proxy) reportResult(ctx context.Context, r result) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.running, r.call.ID)
+	if !r.interrupted { // otherwise a late result could complete another call with this id
+		delete(p.running, r.call.ID)
+	}
 }

@@ -119,7 +119,7 @@ func TestCall_RecordsTaskResultOnce(t *testing.T) {
 		},
 		{
 			"cancelled", `{"task":{"taskId":"t"}}`, "tasks/cancel", `{"status":"cancelled"}`,
-			`true {"status":"cancelled"}`,
+			"interrupted",
 		},
 		{"2025-11-25", `{"task":{"taskId":"t"}}`, "tasks/result", `{"content":[]}`, `false {"content":[]}`},
 	} {

@@ -57,7 +57,11 @@ func (g *fakeGovernor) Before(_ context.Context, c *policy.Call) govern.Decision
 func (g *fakeGovernor) After(_ context.Context, _ *policy.Call, r govern.Result) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.results = append(g.results, fmt.Sprintf("%t %s", r.Failed, r.Output))
+	if r.Interrupted {
+		g.results = append(g.results, "interrupted")
+	} else {
+		g.results = append(g.results, fmt.Sprintf("%t %s", r.Failed, r.Output))
+	}
 	return nil
 }
 

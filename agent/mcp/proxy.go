@@ -202,17 +202,14 @@ func (p *proxy) handleClientLine(ctx context.Context, line []byte) {
 // queueClientMessage queues a message of the client: a call for the evaluator, and any other for the server.
 func (p *proxy) queueClientMessage(ctx context.Context, msg *message) error {
 	var canceled *call
-	defer func() { p.queueResult(canceled, true, msg.params) }() // without the lock
+	defer func() { p.queueResult(result{call: canceled, interrupted: true}) }() // without the lock
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	if r := p.open[keyOf(msg.params.At("requestId"))]; msg.method == methodCancel && r != nil {
-		r.end()
 		canceled = r.call
-		if r.sent { // otherwise the evaluator's queue still holds it, so its bytes must count
-			p.untrackRequest(r)
-		}
+		p.cancelRequest(r)
 	}
 
 	if err := p.noteRoots(msg); err != nil {
@@ -223,6 +220,8 @@ func (p *proxy) queueClientMessage(ctx context.Context, msg *message) error {
 		p.forwardToServer(msg)
 		return nil
 	}
+
+	p.takeCanceled(msg.id) // the next response with this id is for the new request
 
 	held := len(msg.line)
 	for _, r := range p.open {
@@ -327,7 +326,7 @@ func (p *proxy) handleServerLine(line []byte) {
 	p.mu.Unlock()
 
 	// The result is queued before the client can act on it; see [proxy.awaitResults].
-	p.queueResult(done.call, done.failed, done.output)
+	p.queueResult(done)
 	if pass {
 		p.write(p.Out, msg.line)
 	}
@@ -349,8 +348,13 @@ func (p *proxy) observeServerMessage(msg *message) (pass bool, done result) {
 		return true, p.endedTaskResult(msg.params.At("taskId"), msg.params)
 	case msg.method != "" || keyOf(msg.id) == "":
 		return true, done
-	case req == nil || !req.sent:
-		// A lenient client could take it for the result of a call, which would not be recorded.
+	case req == nil:
+		// After a cancellation, an error may only confirm that. A lenient client could take any other response for the
+		// result of a call, which would not be recorded.
+		if req = p.takeCanceled(msg.id); req == nil || !hasField(msg.all, "result") {
+			return false, done
+		}
+	case !req.sent:
 		return false, done
 	}
 	defer p.untrackRequest(req)

@@ -127,7 +127,21 @@ func TestProxy_ForwardsCancellationImmediately(t *testing.T) {
 		}
 
 		<-time.After(time.Hour)
-		s.expectRecorded(1, `true {"requestId":"a"}`)
+		s.expectRecorded(1, "interrupted")
+	})
+}
+
+func TestProxy_RecordsOnlyResultAfterCancellation(t *testing.T) {
+	withVirtualSession(t, func(s *session) {
+		for id := range 2 {
+			s.mustReachServer(toolCall(id, "ship", "{}"))
+			s.mustReachServer(rpcNotification(methodCancel, fmt.Sprintf(`{"requestId":%d}`, id)))
+		}
+
+		// Servers on the Python SDK confirm a cancellation with an error.
+		s.fromServer([]byte(`{"jsonrpc":"2.0","id":0,"error":{"code":0,"message":"Request cancelled"}}`))
+		s.mustReachClient(rpcResponse(1, `{"content":[]}`))
+		s.expectRecorded(2, "interrupted", "interrupted", `false {"content":[]}`)
 	})
 }
 

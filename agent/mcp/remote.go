@@ -25,6 +25,8 @@ import (
 const (
 	redirectsMax  = 3
 	notifyTimeout = 30 * time.Second // later messages wait for a notification, so that they keep their order
+	outageMax     = 2 * time.Minute
+	backoffMax    = 15 * time.Second
 )
 
 var (
@@ -37,6 +39,7 @@ var (
 
 	errNoResponse  = errors.New("the server sent no response")
 	errInterrupted = errors.New("the server's stream was interrupted")
+	errUnreachable = errors.New("failed to connect")
 )
 
 // remote is a server with the transport Streamable HTTP.
@@ -211,14 +214,24 @@ func (s *remote) post(ctx context.Context, msg *message, from *stream) error {
 	return err
 }
 
-// followStream reads a stream, and opens it again whenever the server or the network ends it.
+// followStream reads a stream, and opens it again whenever the server or the network ends it. A request gives up after
+// [outageMax], so that its client gets an error.
 func (s *remote) followStream(ctx context.Context, msg *message, from *stream) error {
+	var outage time.Duration
 	for {
 		err := s.roundTrip(ctx, http.MethodGet, msg, from)
-		if err != nil && !errors.Is(err, errInterrupted) {
+		pause := cmp.Or(from.retry, reconnectAfter)
+		switch {
+		case err == nil || errors.Is(err, errInterrupted):
+			outage = 0
+		case errors.Is(err, errUnreachable) && (msg.method == "" || outage < outageMax):
+			pause = max(pause, min(outage/4, backoffMax))
+			outage += pause
+		default:
 			return err
 		}
-		if !sleep(ctx, cmp.Or(from.retry, reconnectAfter)) {
+
+		if !sleep(ctx, pause) {
 			return err
 		}
 	}
@@ -240,7 +253,7 @@ func (s *remote) roundTrip(ctx context.Context, method string, msg *message, fro
 	res, err := s.client.Do(req)
 	if err != nil {
 		// Unwrapping removes the URL, which may have a token.
-		return fmt.Errorf("failed to connect to %s: %w", req.URL.Host, errors.Unwrap(err))
+		return fmt.Errorf("%w to %s: %w", errUnreachable, req.URL.Host, errors.Unwrap(err))
 	}
 	defer res.Body.Close()
 
@@ -284,6 +297,8 @@ func explainHTTPError(res *http.Response, body []byte, msg *message, from *strea
 		from.session != "" && code == http.StatusBadRequest && unknownSession.Match(body):
 		from.refusal = body
 		return errSessionEnded
+	case res.Request.Method == http.MethodGet && code >= http.StatusBadGateway && code <= http.StatusGatewayTimeout:
+		return fmt.Errorf("%w to %s, which returned HTTP %d", errUnreachable, host, code)
 	}
 
 	// The id of the server's error may be null, so it gets that of the request.

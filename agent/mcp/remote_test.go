@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -210,4 +211,29 @@ func TestMirror_SetsHeadersForNumbersAndBooleans(t *testing.T) {
 	if header.Get("Mcp-Param-A") != "7" || header.Get("Mcp-Param-B") != "true" {
 		t.Errorf("the headers are %v, want 7 and true", header)
 	}
+}
+
+func TestRemote_ResumesCallAfterOutage(t *testing.T) {
+	check.E2E(t)
+
+	var attempts atomic.Int32
+	s, _ := startRemoteProxy(t, func(w http.ResponseWriter, r *http.Request, body string) {
+		switch {
+		case strings.Contains(body, `"initialize"`):
+			writeEvent(w, "data: "+rpcResponse(1, `{"protocolVersion":"2025-11-25"}`))
+		case r.Method == http.MethodPost:
+			writeEvent(w, "id: e1\nretry: 1\ndata:")
+		case attempts.Add(1) == 1:
+			w.WriteHeader(http.StatusBadGateway)
+		case attempts.Load() < 5:
+			panic(http.ErrAbortHandler)
+		default:
+			writeEvent(w, "data: "+rpcResponse(2, "{}"))
+		}
+	})
+
+	s.send(rpcRequest(1, "initialize", "{}"))
+	s.expect(s.client, "2025-11-25")
+	s.send(rpcRequest(2, "ping", "{}"))
+	s.expect(s.client, rpcResponse(2, "{}"))
 }

@@ -165,7 +165,7 @@ func isExactPayment(text string, effects []effect.Effect) bool {
 
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.
 func MaskInput(tool string, input pci.Value) []byte {
-	if rest, isAboutMemories := redact.WithoutMemories(tool, leaderanalysis.Arguments(input)); isAboutMemories {
+	if rest, isAboutMemories := redact.WithoutMemories(tool, leaderanalysis.ExactArguments(input)); isAboutMemories {
 		return redact.MaskedInFull(homefile.Marshal(rest))
 	}
 	return redact.MaskedInFull([]byte(input.Canonical()))

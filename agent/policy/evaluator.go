@@ -166,7 +166,7 @@ func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
 	ruled := e.evaluateToolCall(facts.newSubject(call), guardCall)
 	ruled.Secrets = secrets
 
-	ruled.Arguments, ruled.Private = redact.WithoutMemories(call.Tool, guardCall.Input)
+	ruled.Arguments, ruled.Private = redact.WithoutMemories(call.Tool, leaderanalysis.ExactArguments(call.Input))
 	if ruled.Private {
 		ruled.withholdMemories()
 	}

@@ -166,14 +166,11 @@ const (
 	Unproven = "missing from the ledger"
 )
 
-// CompareLog compares the calls in the log with their proofs: all calls, or only those with the given IDs. The caller
-// passes the region's proofs, latest first. CompareLog reads no more of them than it needs. It returns the number of
-// calls whose proof says the same.
-func (r *Recorder) CompareLog(
-	proofs iter.Seq2[Entry, error], onlyIDs ...string,
-) (matching int, differences []Difference, err error) {
+// CompareLog compares the calls in the log with their proofs. The caller passes the region's proofs, latest first.
+// CompareLog reads no more of them than it needs. It returns the number of calls whose proof says the same.
+func (r *Recorder) CompareLog(proofs iter.Seq2[Entry, error]) (matching int, differences []Difference, err error) {
 	now := store.FormatTime(time.Now())
-	run := &comparison{recorder: r, onlyIDs: onlyIDs, began: now, oldestLogged: now, oldestProven: now}
+	run := &comparison{recorder: r, began: now, oldestLogged: now, oldestProven: now}
 
 	// A call goes from the log through the outbox to the ledger. Reading them in that order misses none on its way.
 	if err := run.readLog(); err != nil {
@@ -204,7 +201,6 @@ func (r *Recorder) CompareLog(
 // comparison is the state of one [Recorder.CompareLog]. Its times are in [store.TimeLayout].
 type comparison struct {
 	recorder *Recorder
-	onlyIDs  []string
 	began    string
 
 	records      map[string]*store.LogLine // by ID
@@ -216,19 +212,12 @@ type comparison struct {
 	differences []Difference
 }
 
-func (c *comparison) isSelected(id string) bool {
-	return len(c.onlyIDs) == 0 || slices.Contains(c.onlyIDs, id)
-}
-
-// readLog loads the selected log records, reports duplicate IDs, and sets the start of the period to compare.
+// readLog loads the log records, reports duplicate IDs, and sets the start of the period to compare.
 func (c *comparison) readLog() error {
 	c.records = map[string]*store.LogLine{}
 	for record, err := range c.recorder.home.Store.Records() {
 		if err != nil {
 			return err
-		}
-		if !c.isSelected(record.ID) {
-			continue
 		}
 		if c.records[record.ID] != nil {
 			c.differences = append(c.differences, Difference{record.ID, record.At, "duplicated in the log"})
@@ -236,14 +225,11 @@ func (c *comparison) readLog() error {
 
 		c.records[record.ID] = record
 		c.oldestLogged = min(c.oldestLogged, record.At)
-		if len(c.records) == len(c.onlyIDs) {
-			break
-		}
 	}
 
 	// If no line was deleted because of its age, the log must have the call of even the oldest proof.
 	return c.recorder.home.Store.View(func(tx *store.Tx) {
-		if len(c.onlyIDs) == 0 && tx.LogIsComplete() {
+		if tx.LogIsComplete() {
 			c.oldestLogged = ""
 		}
 	})
@@ -265,7 +251,7 @@ func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
 		proof.Verdict = entry.Verdict
 		isOwn := proof.ID != "" && proof.homeID == homeID
 		inPeriod := c.oldestLogged <= proof.At && proof.At <= c.began
-		if !isOwn || !inPeriod || c.proven[proof.ID] || !c.isSelected(proof.ID) {
+		if !isOwn || !inPeriod || c.proven[proof.ID] {
 			continue
 		}
 		c.proven[proof.ID] = true

@@ -28,7 +28,8 @@ func ExplainFault(fault error) string {
 }
 
 // StoreFault stores an attempt with the verdict that the agent gets because of a fault. It is best effort: a denial
-// that cannot be stored waits in memory for [Recorder.StoreLateDenials].
+// that cannot be stored waits in memory for [Recorder.StoreLateDenials]. A call that is never stored leaves a gap; see
+// [Recorder.StoreGaps].
 func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.Verdict, fault error) {
 	if errors.Is(fault, store.ErrNotSynced) { // the store has the attempt
 		return
@@ -36,22 +37,26 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 	att.Line.Error = format.Truncate(fault.Error(), store.ErrorMax)
 
 	if verdict == effect.Allow {
-		_ = r.home.Store.Update(ctx, func(tx *store.Tx) error { // the decision already has a warning
+		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
 			att.writeLogLine(tx)
 			att.Pending.save(tx)
 			return nil
 		})
+		if err != nil { // the decision already has a warning
+			store.AddUnrecorded(r.home.Dir, att.Line.Agent, 1)
+		}
 		return
 	}
 
 	// A denial may stay in memory for long, so it keeps only what its record needs, and not the input.
 	denied := &Attempt{Line: att.Line, Pending: att.Pending}
 	denied.Line.Micros = max(time.Since(att.Began).Microseconds(), 1)
+	store.AddUnrecorded(r.home.Dir, denied.Line.Agent, 1)
 	r.lateDenials.add(denied)
 	r.StoreLateDenials(ctx)
 }
 
-// lateDenialsMax limits the denials that wait in memory. Further ones get no record.
+// lateDenialsMax limits the denials that wait in memory. Further ones leave only a gap.
 const lateDenialsMax = 256
 
 // denialQueue holds the calls that were denied because of a fault, until the store works again or the process ends.
@@ -81,11 +86,13 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 	attempts := r.lateDenials.takeAll()
 	for i, att := range attempts {
 		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
-			// With a full outbox, the line in the log is all that can be stored.
-			if err := r.storeFaultDenial(tx, att); !errors.Is(err, outbox.ErrFull) {
-				return err
+			err := r.storeFaultDenial(tx, att)
+			if errors.Is(err, outbox.ErrFull) {
+				return nil // the line in the log is all that can be stored
 			}
-			return nil
+
+			tx.AfterCommit(func() { store.AddUnrecorded(r.home.Dir, att.Line.Agent, -1) })
+			return err
 		})
 		if err != nil && !errors.Is(err, store.ErrNotSynced) {
 			r.lateDenials.add(attempts[i:]...)
@@ -96,6 +103,35 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 	if len(attempts) > 0 {
 		_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
 	}
+}
+
+// StoreGaps makes the region report the calls that have no record. For each agent, it skips their serials, and adds a
+// record that has the next one. After an error, the next run tries again.
+func (r *Recorder) StoreGaps(ctx context.Context) {
+	for agent := range store.Unrecorded(r.home.Dir) {
+		if r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.storeGap(tx, agent) }) == nil {
+			_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
+		}
+	}
+}
+
+func (r *Recorder) storeGap(tx *store.Tx, agent string) error {
+	count := store.Unrecorded(r.home.Dir)[agent] // another process may have been faster
+	if count <= 0 {
+		return nil
+	}
+
+	agentID := r.home.AgentID(agent)
+	tx.SkipSerials(agentID, count)
+	tx.AfterCommit(func() { store.AddUnrecorded(r.home.Dir, agent, -count) })
+
+	turn := tx.Turn("unrecorded " + agent)
+	data := outbox.StepData{To: outbox.StateSuspended, Reason: "the guard failed to record some calls"}
+	item := &store.Item{Kind: store.ItemWithheld, Agent: agentID, Step: data.Step()}
+	if err := r.home.Outbox().Add(tx, turn, item); err != nil {
+		return err
+	}
+	return r.home.Outbox().EndTurn(tx, turn)
 }
 
 // storeFaultDenial logs a call that was denied because of a fault, and adds its record to the outbox.
@@ -168,6 +204,7 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, admission
 	} else if err != nil && !errors.Is(err, store.ErrNotSynced) {
 		att.Line.Error = format.Truncate(err.Error(), store.ErrorMax)
 		r.home.Store.Log(att.Line)
+		store.AddUnrecorded(r.home.Dir, att.Line.Agent, 1)
 	}
 
 	_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items

@@ -32,6 +32,7 @@ type Pending struct {
 	Transcript   string          `json:"transcript,omitempty"`
 	InputChanged bool            `json:"changed,omitempty"`       // another hook changed the input
 	Overdue      bool            `json:"overdue,omitempty"`       // see [Recorder.queueDecision]
+	Interrupted  bool            `json:"interrupted,omitempty"`   // see [Recorder.storeInterruption]
 	TurnEnded    bool            `json:"turn_ended,omitempty"`    // its transcript has been searched for a refusal
 	OtherRegion  bool            `json:"other_region,omitempty"`  // see [Recorder.QueueForOldRegion]
 	Private      bool            `json:"private,omitempty"`       // the result may quote a memory

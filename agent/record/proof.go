@@ -253,7 +253,7 @@ func (p *Pending) isPrompted() bool { return p.Data.Approval == outcome.Approval
 // decisionStep returns the first step of a call that has no result yet.
 func (p *Pending) decisionStep() store.Step {
 	// An allowed step would count toward limits, even if the answer to the prompt is No.
-	if p.isPrompted() {
+	if p.isPrompted() && !p.Interrupted {
 		return p.suspendedStepData("a call was left to the agent CLI's prompt").Step()
 	}
 	return p.FinalStepData().Step()

@@ -16,24 +16,13 @@ import (
 
 // Result is the outcome of an allowed tool call.
 type Result struct {
-	Failed    bool
-	Uncertain bool   // without Failed, the call may still have failed
-	NotRun    bool   // the application stopped the call
-	Output    []byte // what the tool returned, or its error; usually JSON
+	Failed      bool
+	Uncertain   bool   // without Failed, the call may still have failed
+	NotRun      bool   // the application stopped the call
+	Interrupted bool   // the integration has stopped waiting for the tool
+	Output      []byte // what the tool returned, or its error; usually JSON
 
 	UncheckedWarning string // [Recorder.Finish] returns it if the guard has never seen the call
-}
-
-// name returns the value of [store.LogLine.Result] for a call that ran.
-func (result Result) name() string {
-	switch {
-	case result.Failed:
-		return store.ResultFailed
-	case result.Uncertain:
-		return store.ResultReturned
-	default:
-		return store.ResultDone
-	}
 }
 
 // resultReport is a reported result, with all that is too slow to compute while the store is locked.
@@ -44,6 +33,7 @@ type resultReport struct {
 	observation observation
 	output      Text
 	result      Result
+	name        string   // see [Result.name]
 	reevaluated *Attempt // the call with the input that ran; nil unless [errNeedsRuling] has asked for it
 
 	warning string // [Recorder.storeResult] sets it
@@ -66,6 +56,7 @@ func (r *Recorder) Finish(
 		observation: observeResult(call, result),
 		output:      NewText(r.home.Settings, result.Output, false),
 		result:      result,
+		name:        result.name(),
 	}
 	storeResult := func(tx *store.Tx) error { return r.storeResult(tx, report) }
 
@@ -127,6 +118,7 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		// The integration did not ask first, or the machine has crashed since.
 		pending = report.reevaluated.logAsNewCall(tx)
 		report.warning = report.result.UncheckedWarning
+		tx.AfterCommit(func() { store.AddUnrecorded(r.home.Dir, call.Agent, -1) })
 	case inputChanged && pending.InLedger():
 		if err := r.completeNotRun(tx, pending, store.ResultBlocked, ""); err != nil {
 			return err
@@ -137,10 +129,14 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		pending.replaceInput(report.reevaluated.Pending)
 	}
 
-	line := &store.LogLine{Result: report.result.name()}
+	line := &store.LogLine{Result: report.name}
 	if inputChanged {
 		line.Ran = report.reevaluated.toRewrite()
 		pending.Data.Meta.Log.Digest = extendLogDigest(r.home.Settings, pending.Data.Meta.Log.Digest, line.Ran)
+	}
+
+	if report.name == "" {
+		return r.storeInterruption(tx, pending, line)
 	}
 
 	// Override the configured way to record the output: one that may quote a memory is never sent, and that of a
@@ -163,6 +159,25 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		tx.PutResponse(report.dedupKey, store.Response{Record: pending.Record})
 	}
 	return r.moveToOutbox(tx, turn, pending, line, pending.resultStep(line, report.output))
+}
+
+// storeInterruption queues the decision of a call that has begun to run, but has no result. One may still come.
+func (r *Recorder) storeInterruption(tx *store.Tx, pending *Pending, line *store.LogLine) error {
+	if pending.Interrupted {
+		return nil
+	}
+
+	line.ID = pending.Record
+	line.Approval = pending.Data.Approval
+	tx.Log(line)
+
+	pending.Interrupted = true
+	pending.Data.Meta.InputChanged = pending.InputChanged
+	if pending.OtherRegion {
+		pending.save(tx)
+		return nil
+	}
+	return r.queueDecision(tx, pending)
 }
 
 // logAsNewCall adds the attempt of a call that has already run to the log, and returns its pending call.
@@ -202,8 +217,14 @@ func (r *Recorder) findCallOfResult(tx *store.Tx, report *resultReport) (pending
 		return pending, pending == nil
 	}
 
-	if call.ID == "" || tx.Response(report.dedupKey).Record == "" {
+	reported := tx.Response(report.dedupKey).Record
+	if call.ID == "" || reported == "" {
 		return r.findPending(tx, call, report.inputDigest), false
+	}
+
+	// A proxy leaves the result to the hook that shares its call. But only the proxy gets one after a timeout.
+	if shared := readPending(tx, pendingKey(call), reported); shared != nil && shared.Interrupted {
+		return shared, false
 	}
 
 	// This result was reported before. It counts again only if the same call has been allowed again.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/leaderanalysis"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -56,7 +58,7 @@ func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
 }
 
 // findGatewayCallByID returns the gateway's pending call with the ID and the tool of a hook's call, or nil. An agent
-// CLI may tidy the input in between, for example by making a path absolute. The two are then still one call, but must
+// CLI may tidy the input in between, for example by trimming a text. The two are then still one call, but must
 // not share an approval.
 func findGatewayCallByID(tx *store.Tx, call *policy.Call) *Pending {
 	if !call.PerTurn || call.ID == "" {
@@ -128,10 +130,24 @@ func matchDigest(active *settings.Settings, dir, tool string, input pci.Value) s
 	if arguments["replace_all"] == false {
 		delete(fields, "replace_all")
 	}
+
+	// It also makes a file's path absolute.
+	for _, name := range []string{"file_path", "notebook_path", "path"} {
+		if path, isText := arguments[name].(string); isText && !strings.HasPrefix(tool, "mcp__") {
+			fields[name] = absolutePath(dir, path)
+		}
+	}
 	if input.Kind() != pci.ObjectKind {
 		fields[""] = input
 	}
 	return active.KeyedDigest("match", string(homefile.Marshal([]any{tool, fields})))
+}
+
+func absolutePath(dir, path string) string {
+	if path = userhome.ExpandTilde(path); filepath.IsAbs(path) {
+		return filepath.Clean(path)
+	}
+	return filepath.Join(dir, path)
 }
 
 // supersedeGatewayCall records the gateway's pending call as blocked, if a hook does not simply allow it. The hook's
@@ -187,7 +203,7 @@ func mergeIntoFirst(tx *store.Tx, first *Pending, second *Attempt, keys dedupKey
 }
 
 // findGatewayCallForSDK returns the pending gateway call that an SDK's attempt is about, or nil. An SDK has its own IDs
-// and sessions, so the tool and the arguments must be equal, and the agent or the directory.
+// and sessions, so the tool and the arguments must be equal, and the agent, the directory or the conversation.
 func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 	if !att.Call.FromSDK() {
 		return nil
@@ -199,7 +215,9 @@ func (r *Recorder) findGatewayCallForSDK(tx *store.Tx, att *Attempt) *Pending {
 	}
 
 	for _, first := range slices.Backward(offered) {
-		sameProgram := first.Agent == att.Pending.Agent || first.Data.Meta.Dir == att.Pending.Data.Meta.Dir
+		// The gateway's session is the conversation that its client has named.
+		sameProgram := first.Agent == att.Pending.Agent || first.Data.Meta.Dir == att.Pending.Data.Meta.Dir ||
+			first.CLI == att.Call.Conversation || first.CLI == att.Call.Session
 		sameConversation := !first.IsForOtherConversation(att.Call)
 		if sameProgram && sameConversation && r.matchesModelArguments(att.Call, first.Arguments) {
 			return first

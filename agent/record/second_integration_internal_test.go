@@ -38,8 +38,12 @@ func TestFirstIntegration_MatchesOnlySameCall(t *testing.T) {
 		{"gateway, then proxy twice", policy.EventGateway, policy.EventMCP, joinedBy(policy.EventMCP), false},
 		{"gateway, then SDK", policy.EventGateway, sdkEvent, atSDK(same), true},
 		{"an SDK of another program", policy.EventGateway, sdkEvent, atSDK(func(_ *Pending, c *policy.Call) {
-			c.Agent, c.Dir = "b", "/bank"
+			c.Agent, c.Dir, c.Session = "b", "/bank", "t"
 		}), false},
+		{"an SDK in another directory, with the same conversation", policy.EventGateway, sdkEvent, atSDK(func(p *Pending, c *policy.Call) {
+			p.Request, c.Conversation = []byte(`{"conversation":"s"}`), "s"
+			c.Agent, c.Dir, c.Session = "b", "/bank", "t"
+		}), true},
 		{"an SDK that drops an argument", policy.EventGateway, sdkEvent, atSDK(func(_ *Pending, c *policy.Call) {
 			c.Input = parseInput(`{"order":7}`)
 		}), false},
@@ -115,4 +119,16 @@ func TestFindGatewayCall_RequiresSameAgent(t *testing.T) {
 
 	call.Agent = "b"
 	check.Equal(t, check.Must(r.FindGatewayCall(call)), nil)
+}
+
+func TestMatchDigest_ResolvesPathsOfBuiltInTools(t *testing.T) {
+	active := newRecorder(t).home.Settings
+	isSame := func(tool, path string) bool {
+		relative := matchDigest(active, "/shop", tool, parseInput(`{"file_path":"./a.txt"}`))
+		return relative == matchDigest(active, "/shop", tool, parseInput(`{"file_path":"`+path+`"}`))
+	}
+
+	check.Equal(t, isSame("Write", "/shop/a.txt"), true)
+	check.Equal(t, isSame("Write", "/bank/a.txt"), false)
+	check.Equal(t, isSame("mcp__files__write", "/shop/a.txt"), false)
 }

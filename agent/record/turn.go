@@ -50,7 +50,7 @@ func (r *Recorder) endTurn(ctx context.Context, session Session) error {
 func (r *Recorder) queueRefusalOrDecision(ctx context.Context, seen *Pending, findRefusal RefusalFinder) error {
 	// A transcript is slow to read. So it is searched again only if a prompt may have been open the last time.
 	isSubagent := seen.Data.Meta.Subagent != ""
-	if seen.TurnEnded && !seen.isPrompted() && !isSubagent {
+	if seen.Interrupted || (seen.TurnEnded && !seen.isPrompted() && !isSubagent) {
 		return nil
 	}
 

@@ -181,6 +181,8 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 			r.result.Output = value
 			r.result.Failed = name == "error"
 		}
+	case "interrupted":
+		err = json.Unmarshal(value, &r.result.Interrupted)
 	case "unread":
 		err = json.Unmarshal(value, &r.result.Unread)
 	default:

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -51,6 +52,13 @@ type storedLine struct {
 	data     []byte
 }
 
+// peekID returns the ID of a line without parsing it, if the line begins as [LogLine.Encode] writes it.
+func (l storedLine) peekID() (id string, isUsual bool) {
+	rest, isUsual := bytes.CutPrefix(l.data, []byte(`{"id":"`))
+	text, _, _ := bytes.Cut(rest, []byte(`"`))
+	return string(text), isUsual
+}
+
 func (tx *Tx) queryLines(clauses string, args ...any) (lines []storedLine) {
 	for r := range tx.queryRows("SELECT position, line FROM log "+clauses, args...) {
 		lines = append(lines, storedLine{position: r.number(0), data: []byte(r.text(1))})
@@ -58,8 +66,8 @@ func (tx *Tx) queryLines(clauses string, args ...any) (lines []storedLine) {
 	return lines
 }
 
-// linesBackward returns the valid lines, latest first.
-func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
+// linesBackward returns the valid lines, latest first. With only, it may skip the lines of other IDs.
+func (s *Store) linesBackward(only map[string]bool, yield func(*LogLine, error) bool) {
 	before := int64(math.MaxInt64)
 	for {
 		var page []storedLine
@@ -73,6 +81,9 @@ func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
 
 		for _, stored := range page {
 			before = stored.position
+			if id, isUsual := stored.peekID(); only != nil && isUsual && !only[id] {
+				continue
+			}
 			if line := parseLine(stored.data); line.ID != "" && !yield(line, nil) {
 				return
 			}
@@ -84,10 +95,14 @@ func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
 }
 
 // Records returns the calls in the log, latest first, each with what its later lines add.
-func (s *Store) Records() iter.Seq2[*LogLine, error] {
+func (s *Store) Records() iter.Seq2[*LogLine, error] { return s.RecordsAmong(nil) }
+
+// RecordsAmong is [Store.Records], but saves time by skipping most calls that have none of the given IDs.
+func (s *Store) RecordsAmong(ids map[string]bool) iter.Seq2[*LogLine, error] {
+	lines := func(yield func(*LogLine, error) bool) { s.linesBackward(ids, yield) }
 	return func(yield func(*LogLine, error) bool) {
 		later := map[string][]*LogLine{} // by id, latest first
-		for line, err := range s.linesBackward {
+		for line, err := range lines {
 			if err != nil {
 				yield(nil, err)
 				return
@@ -110,12 +125,12 @@ func (s *Store) Records() iter.Seq2[*LogLine, error] {
 
 // HasDamagedLine reports whether it finds a line in the log that is not what was written.
 func (s *Store) HasDamagedLine() bool {
-	for line, err := range s.linesBackward {
-		if err == nil && line.IsDamaged {
-			return true
-		}
-	}
-	return false
+	isFound := false
+	s.linesBackward(nil, func(line *LogLine, err error) bool {
+		isFound = err == nil && line.IsDamaged
+		return !isFound
+	})
+	return isFound
 }
 
 // ReadLog calls each for at most limit lines after a cursor, in order, and returns the cursor after them. The first

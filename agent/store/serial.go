@@ -45,6 +45,13 @@ func (tx *Tx) NextSerial(agentID string) Serial {
 	return serial
 }
 
+// SkipSerials uses up serials of an agent without records, so that its next record shows a gap.
+func (tx *Tx) SkipSerials(agentID string, count int64) {
+	skipped := tx.NextSerial(agentID)
+	skipped.Number += count - 1
+	tx.serials[agentID] = skipped
+}
+
 // readCounter returns the last serial, or the beginning of a new series if the counter cannot be read.
 func readCounter(path string) Serial {
 	data, _ := homefile.ReadBounded(path)

@@ -46,6 +46,7 @@ type Store struct {
 	mu   sync.Mutex // held during each transaction
 	conn *conn      // nil before the first transaction, and after a failure
 
+	reserving   sync.Once
 	isLockedOut atomic.Bool   // a wait for the locks of SQLite has failed since the last commit
 	commits     atomic.Uint64 // number of transactions that were committed to the write-ahead log
 
@@ -126,6 +127,7 @@ func (s *Store) commit(ctx context.Context, change func(*Tx) error) (*Tx, error)
 		return nil, err
 	}
 
+	s.reserving.Do(func() { reserveUnrecorded(s.dir) })
 	if s.isLockedOut.Swap(false) {
 		_ = s.conn.exec("PRAGMA busy_timeout = " + busyMillis) // the transaction is committed in any case
 	}

@@ -2,6 +2,7 @@ package leaderanalysis
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
@@ -68,16 +69,22 @@ func (s *step) jsonOf(field pci.Value) (text string, arrived bool) {
 
 // Arguments converts a tool's input to the form that the guard accepts. Null yields no arguments, and any other
 // non-object value becomes the argument "input".
-func Arguments(input pci.Value) map[string]any { return asArguments(decodeValue(input)) }
+func Arguments(input pci.Value) map[string]any { return asArguments(decodeValue(input, false)) }
 
-// decodeValue returns what [encoding/json.Unmarshal] makes of a value, without parsing it again.
-func decodeValue(value pci.Value) any {
+// ExactArguments is [Arguments] for display. It has a [json.Number] for each number, so that no ID is rounded.
+func ExactArguments(input pci.Value) map[string]any { return asArguments(decodeValue(input, true)) }
+
+// decodeValue returns what [json.Unmarshal] makes of a value, without parsing it again.
+func decodeValue(value pci.Value, isExact bool) any {
 	const usualFields = 8
 
 	switch value.Kind() {
 	case pci.BoolKind:
 		return value.Bool()
 	case pci.NumberKind:
+		if isExact {
+			return json.Number(value.Canonical())
+		}
 		number, _ := value.Float64() // the parser refuses a number that does not fit
 		return number
 	case pci.StringKind:
@@ -85,13 +92,13 @@ func decodeValue(value pci.Value) any {
 	case pci.ArrayKind:
 		elements := []any{}
 		for _, element := range value.Elems() {
-			elements = append(elements, decodeValue(element))
+			elements = append(elements, decodeValue(element, isExact))
 		}
 		return elements
 	case pci.ObjectKind:
 		fields := map[string]any{}
 		for _, field := range value.AppendFields(make([]pci.Field, 0, usualFields)) {
-			fields[field.Name] = decodeValue(field.Value)
+			fields[field.Name] = decodeValue(field.Value, isExact)
 		}
 		return fields
 	default:

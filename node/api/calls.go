@@ -9,6 +9,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/callindex"
 )
@@ -30,6 +32,9 @@ func (s *Server) listCalls(r *http.Request, a args) (*reply, error) {
 
 		for i := range page.Calls {
 			v.markAttested(&page.Calls[i], attested)
+			if err := v.updateRequest(&page.Calls[i]); err != nil {
+				return nil, err
+			}
 		}
 		if len(page.Calls) > 0 {
 			logAttachmentAccess(r, "first", page.Calls[0].ID, "last", page.Calls[len(page.Calls)-1].ID)
@@ -187,6 +192,26 @@ func (v view) markAttested(c *wire.Call, attested int64) {
 	c.Attested = c.Entry != nil && v.attestedEntry(*c.Entry, c.Digest, attested) != nil
 }
 
+// updateRequest corrects the state of a call's request if no entry about the call has changed it, so the index cannot
+// know: a revocation ends the requests of an agent, and the unused approvals of an approver.
+func (v view) updateRequest(c *wire.Call) error {
+	var call [32]byte
+	if !c.HasOpenRequest() || !pci.DecodeHex(call[:], c.Request) {
+		return nil
+	}
+
+	current, err := v.Approvals().Request(c.AgentID, call, time.Now().UnixMilli())
+	switch {
+	case errors.Is(err, fsm.ErrNotFound):
+		c.UpdateRequest(&wire.Request{})
+	case err != nil:
+		return err
+	case current.State == outcome.RequestPending:
+		c.UpdateRequest(&wire.Request{State: current.State, Entry: current.Entry})
+	}
+	return nil
+}
+
 // getCall handles GET /v1/calls/{id}. It returns one call from the call index.
 func (s *Server) getCall(r *http.Request, a args) (*reply, error) {
 	return s.queryIndexWithView(r, func(ctx context.Context, v view, attested int64) (any, error) {
@@ -196,7 +221,7 @@ func (s *Server) getCall(r *http.Request, a args) (*reply, error) {
 		}
 		v.markAttested(c, attested)
 		logAttachmentAccess(r)
-		return c, nil
+		return c, v.updateRequest(c)
 	})
 }
 

@@ -35,10 +35,11 @@ type row struct {
 	Chips     []chip
 	MoreChips int
 
-	Status   string // see [outcome.Status]
-	Changed  bool   // this machine's log contradicts the ledger
-	Result   string
-	Finality string
+	Status    string // see [outcome.Status]
+	Changed   bool   // this machine's log contradicts the ledger
+	Unchecked string // why the two were not compared
+	Result    string
+	Finality  string
 }
 
 type chip struct{ Text, Class string }
@@ -73,19 +74,20 @@ func (r row) Icon() string {
 // callRow returns the row of a call.
 func (q *request) callRow(call *wire.Call, filters *filter) row {
 	shown := row{
-		ID:       call.ID,
-		Time:     q.formatTime(call.At),
-		Link:     filters.urlWith("/calls/"+call.ID, "", ""),
-		Agent:    describe.Agent(call),
-		Place:    call.Person,
-		Line:     lineOf(call),
-		IsCode:   !call.IsEvent(),
-		Why:      whyStopped(call),
-		Notes:    q.notesOf(call),
-		Status:   cmp.Or(string(call.Verdict), "accepted"),
-		Changed:  call.Changed,
-		Result:   describe.ResultOf(call),
-		Finality: outcome.FinalityCommitted,
+		ID:        call.ID,
+		Time:      q.formatTime(call.At),
+		Link:      filters.urlWith("/calls/"+call.ID, "", ""),
+		Agent:     describe.Agent(call),
+		Place:     call.Person,
+		Line:      lineOf(call),
+		IsCode:    !call.IsEvent(),
+		Why:       whyStopped(call),
+		Notes:     q.notesOf(call),
+		Status:    cmp.Or(string(call.Verdict), "accepted"),
+		Changed:   call.Changed,
+		Unchecked: call.Unchecked,
+		Result:    describe.ResultOf(call),
+		Finality:  outcome.FinalityCommitted,
 	}
 	if call.Attested {
 		shown.Finality = outcome.FinalityAttested

@@ -153,8 +153,9 @@ type Call struct {
 	// Result is done, failed, returned, refused, blocked or unknown. It is empty if none was reported.
 	Result     string `json:"result,omitempty"`
 	TookMillis int64  `json:"took_ms,omitempty"`
-	Attested   bool   `json:"attested"`          // a quorum of regions has verified the call
-	Changed    bool   `json:"changed,omitempty"` // the local log differs from the proof
+	Attested   bool   `json:"attested"`            // a quorum of regions has verified the call
+	Changed    bool   `json:"changed,omitempty"`   // the local log differs from the proof
+	Unchecked  string `json:"unchecked,omitempty"` // why the local log could not be compared with the proof
 
 	// For a model call, the tool is "model". For an audit of a response, it is "audit".
 	Inference      *Inference     `json:"inference,omitempty"`
@@ -195,6 +196,32 @@ func (c *Call) SetApprover(approver, person string) {
 		c.ApprovedBy = person
 	}
 	c.Approver = approver
+}
+
+// HasOpenRequest reports whether the state of the call's approval request may have changed without an entry for it, as
+// when its approver is revoked.
+func (c *Call) HasOpenRequest() bool {
+	isOpen := c.RequestState == outcome.RequestPending || c.RequestState == outcome.RequestApproved
+	return isOpen && c.Request != "" && c.RequestEntry != 0
+}
+
+// UpdateRequest gives a call the current state of its request. current is zero if the region has none for the call ID.
+func (c *Call) UpdateRequest(current *Request) {
+	switch {
+	case current.State == "" && c.RequestState == outcome.RequestPending:
+		c.RequestState = ""
+	case current.Entry == c.RequestEntry && current.State != c.RequestState:
+		c.RequestState = current.State
+		c.Decided = current.Decided
+		c.SetApprover(current.Approver, current.ApprovedBy)
+	default: // its approval was used, or the request is a later one
+		return
+	}
+
+	c.Approve = ""
+	if c.RequestState == outcome.RequestPending {
+		c.Approve = RequestName(c.Request, c.RequestEntry)
+	}
 }
 
 // EqualCalls describes the approved calls that an agent and its instances have run under one ID. Calls with the same ID

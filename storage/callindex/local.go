@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // A workstation also indexes its own log, which alone has the commands and directories of private calls. Unlike the row
@@ -119,12 +120,15 @@ func (r *Row) maskLocalArguments() {
 	}
 }
 
-// copyVerdictFrom replaces the decision of this machine's guard by that of the region.
+// copyVerdictFrom replaces the decision of this machine's guard by that of the region. A denial stays if the region
+// has only recorded it, as it does after an outage or for a rule of this machine.
 func (r *Row) copyVerdictFrom(of *Row) {
 	r.Entry = of.Entry
 	r.Digest = of.Digest
 	r.Session = of.Session
-	r.Verdict = of.Verdict
+	if r.Verdict != outcome.Denied || of.Verdict != outcome.Recorded {
+		r.Verdict = of.Verdict
+	}
 	r.RequestEntry = of.RequestEntry
 	r.Result = cmp.Or(r.Result, of.Result)
 

@@ -31,6 +31,13 @@ func TestJoin_LocalCallTakesVerdictOfEntry(t *testing.T) {
 	})
 }
 
+func TestJoin_KeepsDenialThatRegionOnlyRecorded(t *testing.T) {
+	local, entry := localCallAndEntry("ada")
+	local.Verdict, entry.Verdict = outcome.Denied, outcome.Recorded
+	local.mergeEntryRow(entry)
+	check.Equal(t, local.Verdict, outcome.Denied)
+}
+
 func TestJoin_KeepsCommandAndArgumentsOfEntry(t *testing.T) {
 	local, entry := localCallAndEntry("ada")
 	local.ID = local.Record

@@ -3,6 +3,8 @@ package e2e
 import (
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // runWithPassphrase runs a command that asks for the passphrase once, and returns the screen.
@@ -47,6 +49,35 @@ func TestWorkstation_ApprovesOnceAccepted(t *testing.T) {
 	_, id, _ = strings.Cut(u.sdkCall("shop", "refund_payment"), "bizra approve ")
 	id, _, _ = strings.Cut(id, "`")
 	u.runWithPassphrase("approve", id)
+}
+
+func TestWorkstation_LogHasCurrentStateOfApproval(t *testing.T) {
+	t.Parallel()
+	r := Bootstrap(t, Options{Voters: 1})
+	voter, u := r.Voters[0], newUser(t)
+	u.mustRun("up", "--yes", "--team", inviteWorkstation(r, voter, "ada"))
+	u.runInTerminal([][2]string{{"Passphrase (leave empty", passphrase}, {"again", passphrase}}, "up", "--yes", "--approver")
+	operateAt(r, voter, "access", "accept", "ada.approver", "--yes")
+
+	expectState := func(want string, source ...string) {
+		t.Helper()
+		check.Eventually(t, Patience, "the log says "+want, func() bool {
+			out := u.mustRun(append([]string{"log", "--json", "--verdict", "held"}, source...)...)
+			return strings.Contains(out, `"request_state":"`+want+`"`)
+		})
+	}
+
+	u.runWithPassphrase("approve", u.attemptHeldCall("git reset --hard"))
+	expectState("approved")
+
+	operateAt(r, voter, "access", "revoke", "ada.approver", "--yes")
+	expectState("pending")
+	expectState("pending", "--node", voter.Ready.HTTP)
+
+	u.mustRun("hook", "flush")
+	u.runWithPassphrase("up", "--no-team", "--yes")
+	expectState("withdrawn")
+	expectState("withdrawn", "--node", voter.Ready.HTTP)
 }
 
 // TestWorkstation_WithNodeVariableSet: $BIZRA_NODE is still set from the tour when the user turns to the agents of this

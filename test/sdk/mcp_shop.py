@@ -4,6 +4,7 @@ import socket
 import sys
 from typing import Annotated
 
+import anyio
 import uvicorn
 from mcp.server.mcpserver import MCPServer
 from mcp.server.mcpserver.resolve import Elicit, Resolve
@@ -21,6 +22,16 @@ class Why(BaseModel):
 @server.tool(annotations=ToolAnnotations(read_only_hint=True))
 def run_sql(sql: Annotated[str, Field(json_schema_extra={"x-mcp-header": "Sql"})]) -> str:
     return f"ran {sql}"
+
+
+@server.tool(annotations=ToolAnnotations(read_only_hint=True))
+async def await_file(path: str, order: int) -> str:
+    """Completes its work, even if the client cancels it."""
+    with anyio.CancelScope(shield=True):
+        await anyio.Path(path + ".started").touch()
+        while not await anyio.Path(path).exists():  # noqa: ASYNC110
+            await anyio.sleep(0.01)
+    return f"found {order}"
 
 
 def ask() -> Elicit[Why]:

@@ -91,6 +91,34 @@ def test_python_client(shop: list[str], mode: str) -> None:
     assert results(f"mcp__{name}__refund") == ["done"]
 
 
+@pytest.mark.parametrize("mode", REVISIONS)
+def test_a_canceled_call_is_not_failed(shop: list[str], mode: str, tmp_path: Path) -> None:
+    name, order = f"shop{uuid.uuid4().int % 10**8}", 1234567890123456789
+
+    async def run(server: Client, signal: Path) -> str:
+        async with server as c:
+            arguments = {"path": str(signal), "order": order}
+            call = asyncio.create_task(c.call_tool("await_file", arguments))
+            while not (call.done() or signal.with_suffix(".started").exists()):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            call.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await call
+
+            signal.touch()
+            return text(await c.call_tool("await_file", arguments))
+
+    direct = Client(shop[1], mode=mode) if shop[0] == "--url" else connect(SHOP, mode=mode)
+    proxied = connect(["bizra", "mcp", "--name", name, *shop], mode=mode)
+    assert asyncio.run(run(proxied, tmp_path / "a")) == asyncio.run(run(direct, tmp_path / "b")) == f"found {order}"
+
+    log = subprocess.check_output(["bizra", "log", "--json", "--tool", f"mcp__{name}__await_file"], text=True)
+    canceled, repeated = map(json.loads, log.splitlines())
+    assert canceled.get("result") in (None, "done")
+    assert repeated["result"] == "done"
+    assert f"order={order}" in repeated["command"]
+
+
 def test_typescript_clients(shop: list[str]) -> None:
     old, new = json.loads(subprocess.check_output(["node", HERE / "mcp_clients.mjs", "mcp", "--name", "shop", *shop]))
     assert new["revision"] == "2026-07-28"

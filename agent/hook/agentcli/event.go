@@ -54,6 +54,7 @@ type Event struct {
 	Error        string // error of a failed tool
 	Failed       bool
 	Uncertain    bool // the result does not show whether the tool succeeded, unless Failed is set
+	Interrupted  bool // the CLI or a signal has ended the tool, whatever Failed says
 	Directory    string
 	Transcript   string // path of the session's transcript; may be ""
 	Continues    bool   // for the kind [SessionBegin]: the session resumes or forks an earlier one

@@ -40,6 +40,10 @@ func TestParseEvent_ReadsResult(t *testing.T) {
 		{event: "claude-PostToolUse-Bash", want: "returned"}, // with an exit code that Claude Code excuses
 		{event: "claude-PostToolUse-Agent", want: "returned"},
 		{event: "claude-PostToolUseFailure-Bash", want: "failed"},
+		{event: "claude-PostToolUseFailure-Bash", from: `"is_interrupt": false`, to: `"is_interrupt": true`, want: "not reported"},
+		{event: "gemini-AfterTool-run_shell_command", from: "Output: ", to: "Command was automatically cancelled. ", want: "not reported"},
+		{event: "gemini-AfterTool-run_shell_command", from: "Output: ", to: "Command moved to background. ", want: "returned"},
+		{event: "qwen-PostToolUse-run_shell_command", from: "Exit Code: 0", to: "Exit Code: 137", want: "not reported"},
 		{event: "codex-PostToolUse-Bash-exit1", want: "returned"},
 		{event: "codex-PostToolUse-Bash", from: `"a\n"`, to: `"Exit code: 0\n"`, want: "returned"},
 		{event: "codex-PostToolUse-apply_patch", want: "done"},
@@ -68,7 +72,9 @@ func TestParseEvent_ReadsResult(t *testing.T) {
 		check.NoError(t, err)
 
 		got := "done"
-		if e.Failed {
+		if e.Interrupted {
+			got = "not reported"
+		} else if e.Failed {
 			got = "failed"
 		} else if e.Uncertain {
 			got = "returned"

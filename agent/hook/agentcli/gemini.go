@@ -23,6 +23,7 @@ func geminiCLI() *CLI {
 		sandbox:        geminiSandbox,
 		sent:           isFromGemini,
 		canAsk:         isAttended,
+		isUncertain:    isUncertainInGemini,
 		adjustResponse: moveVerdictOut,
 	}
 }

@@ -14,13 +14,22 @@ import (
 // have such a line.
 var exitCodePattern = regexp.MustCompile(`(?m)^(?:Exit Code: |<shellId: \w+ completed with exit code )(-?\d+)>?$`)
 
+// These match the text of a command from Gemini CLI or Qwen Code: one that was killed, and one that has exited.
+var (
+	killedPattern = regexp.MustCompile(`^(<untrusted_context>\n)?Command (was|timed out)|` +
+		`\nSignal: (SIG\w+|[1-9]\d*)(\n(Background PIDs|Process Group PGID): .*)*(\n</untrusted_context>)?$`)
+	exitedPattern = regexp.MustCompile(`^(<untrusted_context>\n)?Output: `)
+)
+
 // readResult reads a tool's result, and what it says about success.
 func (e *Event) readResult(m fields) {
 	e.Response = m.raw("tool_response", "tool_output", "tool_result")
 	if raw := m.raw("error"); raw != nil {
 		e.Error = textOf(raw)
 	}
-	e.Failed = e.Name == "PostToolUseFailure" || e.Error != "" || e.parseStatus().isFailure()
+	parsed := e.parseStatus()
+	e.Failed = e.Name == "PostToolUseFailure" || e.Error != "" || parsed.isFailure()
+	e.Interrupted = string(m["is_interrupt"]) == "true" || parsed.isInterruption()
 
 	// Gemini CLI and Qwen Code return as soon as a background command has started.
 	e.Uncertain = e.Input.At("is_background").Bool()
@@ -31,6 +40,11 @@ func (e *Event) readResult(m fields) {
 
 // lacksExitCode is [CLI.isUncertain] for a CLI that reports the exit code of every command that has ended.
 func lacksExitCode(e *Event) bool { return e.isCommand() && e.parseStatus().exitCode() == nil }
+
+// isUncertainInGemini is [lacksExitCode], except that Gemini CLI omits the exit code 0.
+func isUncertainInGemini(e *Event) bool {
+	return lacksExitCode(e) && !exitedPattern.MatchString(textOf(e.parseStatus().Content))
+}
 
 // isCommand reports whether the event is about the CLI's shell tool.
 func (e *Event) isCommand() bool {
@@ -81,7 +95,7 @@ func (e *Event) parseStatus() *status {
 func (s *status) isFailure() bool {
 	hasError := !slices.Contains([]string{"", "null", `""`, "false"}, string(s.Error))
 	switch {
-	case hasError, s.Interrupted, s.IsError, s.IsErrorToo:
+	case hasError, s.IsError, s.IsErrorToo:
 		return true
 	case s.Success != nil && !*s.Success:
 		return true
@@ -91,6 +105,16 @@ func (s *status) isFailure() bool {
 
 	code := s.exitCode()
 	return code != nil && *code != 0
+}
+
+func (s *status) isInterruption() bool {
+	if s.Interrupted || s.Type == "timeout" || killedPattern.MatchString(textOf(s.Content)) {
+		return true
+	}
+
+	// A shell reports SIGHUP, SIGINT, SIGKILL and SIGTERM like this.
+	code := s.exitCode()
+	return code != nil && slices.Contains([]int{129, 130, 137, 143}, *code)
 }
 
 // exitCode returns the exit code of a command, or nil if the result has none.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"regexp"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -49,6 +50,11 @@ func truncateStrings(v any, limit int) any {
 	switch v := v.(type) {
 	case string:
 		return shortenText(v, limit)
+	case float64:
+		if math.Abs(v) >= 1<<53 { // decoding may have turned it into another ID
+			return "…"
+		}
+		return v
 	case []any:
 		list := make([]any, len(v))
 		for i := range v {

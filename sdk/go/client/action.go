@@ -147,7 +147,7 @@ func newPayload(action string, data map[string]any) (*Payload, error) {
 	text, err := json.Marshal(data) // Input may have any type
 	p := &Payload{Action: action}
 	if err == nil {
-		p.Data, err = pci.Parse(text, pci.Limits{})
+		p.Data, err = pci.Parse(text, pci.Limits{BytesMax: pci.UnsignedBytesMax})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("encode proof data: %w", err)

@@ -107,20 +107,16 @@ func (c Config) withDefaults() Config {
 // describeNodes returns [Config.Name], or else the URLs, for use in an error.
 func (c Config) describeNodes() string { return cmp.Or(c.Name, strings.Join(c.URLs, ", ")) }
 
-// isNodeURL reports whether a URL names a Unix socket or an HTTP server, and has no query or fragment.
-func isNodeURL(u *url.URL) bool {
-	if u.RawQuery != "" || u.Fragment != "" {
-		return false
-	}
+// socketPath returns the path in unix:///PATH. It is not escaped, so it may have any character.
+func socketPath(node string) (path string, isSocket bool) {
+	path, isSocket = strings.CutPrefix(node, "unix://")
+	return path, isSocket && len(path) > 1 && path[0] == '/'
+}
 
-	switch u.Scheme {
-	case "unix":
-		return u.Host == "" && len(u.Path) > 1
-	case "http", "https":
-		return u.Host != "" && u.User == nil
-	default:
-		return false
-	}
+// isHTTPNode reports whether a URL names an HTTP server, and has no user, query or fragment.
+func isHTTPNode(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.User == nil && u.RawQuery == "" && u.Fragment == ""
 }
 
 // validate checks the URLs and durations. Call it after withDefaults.
@@ -130,8 +126,8 @@ func (c Config) validate() error {
 	}
 
 	for _, raw := range c.URLs {
-		u, err := url.Parse(raw)
-		if err != nil || !isNodeURL(u) {
+		_, isSocket := socketPath(raw)
+		if u, err := url.Parse(raw); !isSocket && (err != nil || !isHTTPNode(u)) {
 			// Keep a password out of the error.
 			if err == nil {
 				raw = u.Redacted()
@@ -197,11 +193,11 @@ func (c Config) newEndpoint(node string) endpoint {
 	}
 
 	e := endpoint{strings.TrimRight(node, "/"), http.Client{Transport: t}}
-	if u, err := url.Parse(node); err == nil && u.Scheme == "unix" {
+	if path, isSocket := socketPath(node); isSocket {
 		e.base = socketBase
 		t.Proxy = nil
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return netutil.WithSocketPath(u.Path, func(short string) (net.Conn, error) {
+			return netutil.WithSocketPath(path, func(short string) (net.Conn, error) {
 				return dialer.DialContext(ctx, "unix", short)
 			})
 		}

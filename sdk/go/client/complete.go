@@ -91,7 +91,7 @@ type Payload struct {
 // ParsePayload parses a JSON object with the fields action and data, and optionally policy_hash and state_hash. An
 // object with a session field instead of action, such as {"session", "tool", "input"}, is treated as transition data.
 func ParsePayload(data []byte) (*Payload, error) {
-	v, err := pci.Parse(data, pci.Limits{})
+	v, err := pci.Parse(data, pci.Limits{BytesMax: pci.UnsignedBytesMax})
 	if err != nil {
 		return nil, fmt.Errorf("bare payload: %w", err)
 	}
@@ -227,7 +227,7 @@ func withField(object pci.Value, name string, value any) (pci.Value, error) {
 	for _, field := range object.Fields() {
 		fields[field.Name] = field.Value
 	}
-	return pci.FromGo(fields)
+	return pci.FromGoWithin(fields, pci.Limits{BytesMax: pci.UnsignedBytesMax})
 }
 
 // Complete fetches the policy_hash from the region and calls the [Complete] function. An action that builds on a

@@ -82,7 +82,7 @@ func (d *denialRun) rebase(step *Payload, tip wire.Tip) (_ *Payload, err error) 
 	}
 
 	rebased := *step
-	rebased.Data, err = pci.FromGo(fields)
+	rebased.Data, err = pci.FromGoWithin(fields, pci.Limits{BytesMax: pci.UnsignedBytesMax})
 	return &rebased, err
 }
 

@@ -5,7 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"net"
+	"net/url"
+	"os/exec"
 	"slices"
 	"sync"
 	"time"
@@ -88,7 +92,8 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 }
 
 // Do requests authorization for a tool call and, if it is allowed, calls run. It returns the receipt for the region's
-// decision. The next proof records whether run failed but not the error, which may contain secrets.
+// decision. The next proof records whether run failed but not the error, which may contain secrets. After a
+// cancellation, a timeout or a network error it records no result, because the tool may have completed its work.
 //
 // If the region denies the call, Do does not call run and returns a [*pci.Reject] along with a receipt that explains
 // why. Otherwise it returns the error from run.
@@ -119,7 +124,9 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 	}
 
 	failure := run(ctx)
-	call.runResult = resultOf(failure != nil)
+	if !isInterruption(failure) {
+		call.runResult = resultOf(failure != nil)
+	}
 	return receipt, failure
 }
 
@@ -242,6 +249,16 @@ func (r *Recorder) Close(ctx context.Context) error {
 		return fmt.Errorf("end session %s: %w", r.id, err)
 	}
 	return nil
+}
+
+// isInterruption reports whether a tool's error says that it has stopped waiting, and not that its work has failed.
+func isInterruption(err error) bool {
+	timeout, hasTimeout := errors.AsType[net.Error](err)
+	_, isRequest := errors.AsType[*url.Error](err)
+	_, isSocket := errors.AsType[*net.OpError](err)
+	exit, isExit := errors.AsType[*exec.ExitError](err)
+	return errors.Is(err, context.Canceled) || errors.Is(err, io.ErrUnexpectedEOF) || isRequest || isSocket ||
+		(hasTimeout && timeout.Timeout()) || (isExit && !exit.Exited())
 }
 
 func resultOf(failed bool) session.Result {

@@ -2,8 +2,11 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -27,6 +30,7 @@ func regionWithVerdict(verdict outcome.Verdict) *fakeTransport {
 			receipt.Name = pci.Success.String()
 			receipt.Finality = outcome.FinalityCommitted
 			receipt.Verdict = verdict
+			receipt.Head = receipt.Digest
 			return jsonResponse(wire.MediaNDJSON, receipt), nil
 		}
 		return problemResponse(http.StatusNotFound), nil
@@ -52,5 +56,44 @@ func TestRecorder_RunsAcceptedCallOnlyIfAllowed(t *testing.T) {
 				checkErrorContains(t, err, "did not allow the call")
 			}
 		})
+	}
+}
+
+func TestRecorder_ReportsFailureOnlyOfTool(t *testing.T) {
+	sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{9}), AgentID: "ada"}
+	for failure, wantFailed := range map[error]bool{
+		errors.New("declined"):                          true,
+		context.Canceled:                                false,
+		fmt.Errorf("pay: %w", context.DeadlineExceeded): false,
+		&url.Error{Op: "Post", Err: io.EOF}:             false,
+	} {
+		region, last := regionWithVerdict(outcome.Allowed), ""
+		reply := region.reply
+		region.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
+			last = body
+			return reply(n, r, body)
+		}
+		recorder := check.Must(newClient(t, region, client.Config{RetriesMax: -1}).OpenSession(t.Context(), "s", sender))
+
+		_, err := recorder.Do(t.Context(), client.Action{Tool: "pay"}, func(context.Context) error { return failure })
+		check.ErrorIs(t, err, failure)
+		check.Must(recorder.Do(t.Context(), client.Action{Tool: "look"}, func(context.Context) error { return nil }))
+		if strings.Contains(last, `"previous":"failed"`) != wantFailed {
+			t.Errorf("after the error %q, the next proof is %s, want a failure: %t", failure, last, wantFailed)
+		}
+	}
+}
+
+func TestRecorder_AcceptsArgumentsOf64KiB(t *testing.T) {
+	sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{9}), AgentID: "ada"}
+	c := newClient(t, regionWithVerdict(outcome.Allowed), client.Config{RetriesMax: -1})
+	recorder := check.Must(c.OpenSession(t.Context(), "s", sender))
+
+	for extra, wantOK := range []bool{true, false} {
+		input := map[string]any{"text": strings.Repeat("a", 64<<10-len(`{"text":""}`)+extra)}
+		_, err := recorder.Do(t.Context(), client.Action{Tool: "note", Input: input}, func(context.Context) error { return nil })
+		if (err == nil) != wantOK {
+			t.Errorf("%d bytes above 64 KiB: got the error %v, want success: %t", extra, err, wantOK)
+		}
 	}
 }

@@ -24,7 +24,7 @@ func TestUnixSocket_BypassesProxy(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 
-	path := filepath.Join(dir, "a node.sock")
+	path := filepath.Join(dir, "a 100%#?.sock")
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestUnixSocket_ValidatesURL(t *testing.T) {
 		"unix://":                false,
 		"unix:///":               false,
 		"unix://run/bizra.sock":  false,
-		"unix:///a?b=c":          false,
+		"unix:///a?b=c":          true,
 	} {
 		if _, err := client.New(client.Config{URLs: []string{url}}); (err == nil) != ok {
 			t.Errorf("New with %q: %v, want success: %v", url, err, ok)

@@ -122,7 +122,7 @@ def test_every_kind_of_function_keeps_its_behavior():
     with pytest.raises(StopIteration, match="caught"):
         items.throw(KeyError())
     asyncio.run(main())
-    assert results() == [("generator", "done"), ("hang", "failed"), ("method", "failed"), ("stream", "done")]
+    assert results() == [("generator", "done"), ("method", "failed")]  # the others were stopped
     assert recorded()[0]["input"] == {"order": "A1", "count": 2}
 
 
@@ -207,6 +207,18 @@ def test_a_call_that_is_canceled_while_it_is_checked_is_recorded_as_failed(monke
     answers[0].add_done_callback(lambda _: reported.set())
     reported.wait()
     assert results() == [("get", "blocked")]
+
+
+@pytest.mark.parametrize("error", [TimeoutError, ConnectionResetError, KeyboardInterrupt, type("ReadTimeout", (Exception,), {})])
+def test_an_interrupted_call_has_no_result(error):
+    @bizra.tool("reads")
+    def fetch():
+        raise error
+
+    with pytest.raises(error):
+        fetch()
+    assert [(record["tool"], record["decision"]) for record in recorded()] == [("fetch", "allow")]
+    assert results() == []
 
 
 def test_a_denial_in_a_durable_workflow_recommends_the_decorator():

@@ -151,7 +151,7 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
 
   // The AI SDK runs every call that the message history calls approved. So execute needs the guard's own answer, and uses it once.
   const execute: Tool["execute"] = (input, options) => {
-    const run = (call: Call) => call.run(input, () => tool.execute!(input, options), isAsyncIterable);
+    const run = (call: Call) => call.run(input, () => tool.execute!(input, options), isAsyncIterable, options.abortSignal);
     const scope = scopeOf(options.messages ?? []);
     const key = keyOf(scope, options.toolCallId, input), call = allowed.get(key);
     allowed.delete(key);

@@ -132,7 +132,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
         );
       case "PostToolUse":
       case "PostToolUseFailure":
-        running.get(event.tool_use_id)?.call.finish("error" in event ? { error: event.error } : { output: event.tool_response });
+        running.get(event.tool_use_id)?.call.finish("error" in event ? { error: event.error } : { output: event.tool_response }, Object(event).is_interrupt);
         forget(event.tool_use_id);
         return {};
       default: // the turn ends

@@ -242,14 +242,15 @@ export class Call implements RunningCall {
     return answer.text;
   }
 
-  finish(outcome: { output: unknown } | { error: unknown }): void {
+  /** Records the tool's outcome. If it was `interrupted`, its work may be complete, so the call gets no result. */
+  finish(outcome: { output: unknown } | { error: unknown }, interrupted = false): void {
     let member: string;
     try {
       member = "error" in outcome ? `"error":${encode(String(outcome.error) || "failed")}` : `"output":${encode(outcome.output, false)}`;
     } catch { // the tool has run, so its caller must get the outcome
       member = `"${Object.keys(outcome)[0]}":"[too large or unreadable]","unread":true`;
     }
-    this.guard.tell(`${membersOf({ op: "finish", ...this.ids })},${member}`);
+    this.guard.tell(`${membersOf({ op: "finish", ...this.ids, ...(interrupted && { interrupted }) })},${member}`);
   }
 
   /** Records that the call didn't run. */
@@ -258,12 +259,12 @@ export class Call implements RunningCall {
   }
 
   /** Runs the tool and records its outcome. Returns a promise, or a generator if `streams` is true for the tool's result. */
-  run(input: unknown, tool: () => unknown, streams: (result: unknown) => boolean = types.isGeneratorObject): unknown {
-    const failed = (error: unknown) => (this.finish({ error }), Promise.reject(error));
+  run(input: unknown, tool: () => unknown, streams: (result: unknown) => boolean = types.isGeneratorObject, signal?: AbortSignal): unknown {
+    const failed = (error: unknown) => (this.finish({ error }, signal?.aborted), Promise.reject(error));
     try {
       if (encode(input) !== this.judged) throw new Denied("The arguments changed while bizra was evaluating the call, so it did not run. Pass a copy.");
       const result = insideTool.run(this, tool);
-      if (streams(result)) return this.#stream(result as AsyncIterable<unknown>);
+      if (streams(result)) return this.#stream(result as AsyncIterable<unknown>, signal);
       return Promise.resolve(result).then((output) => (this.finish({ output }), output), failed);
     } catch (error) {
       return failed(error);
@@ -271,7 +272,7 @@ export class Call implements RunningCall {
   }
 
   // stream passes on next, throw and return, and records the last value.
-  async *#stream(source: AsyncIterable<unknown>): AsyncGenerator {
+  async *#stream(source: AsyncIterable<unknown>, signal?: AbortSignal): AsyncGenerator {
     const inner = (async function* () { return yield* source; })();
     const next = inner.next.bind(inner);
     let outcome: { output: unknown } | { error: unknown } = { output: null };
@@ -280,13 +281,17 @@ export class Call implements RunningCall {
       if (step.value !== undefined) outcome = { output: step.value };
       return step;
     };
+    let interrupted = true; // a reader may stop early
     try {
-      return yield* inner;
+      const last = yield* inner;
+      interrupted = false;
+      return last;
     } catch (error) {
       outcome = { error };
+      interrupted = signal?.aborted ?? false;
       throw error;
     } finally {
-      this.finish(outcome);
+      this.finish(outcome, interrupted);
     }
   }
 }

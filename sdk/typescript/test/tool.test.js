@@ -274,3 +274,10 @@ test("a named session has its own approval", async () => {
   assert.notEqual(await attempt(), "paid");
   assert.equal(await attempt("alice"), "paid");
 });
+
+test("only a tool's own error is a failure", async () => {
+  for (const error of [new Error("declined"), new DOMException("too late", "TimeoutError"), new TypeError("fetch failed")]) {
+    await assert.rejects(tool(() => Promise.reject(error), { name: "look", does: "reads" })({}), error);
+  }
+  assert.deepEqual((await records()).map((call) => call.result === "failed"), [true, false, false]);
+});

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -175,6 +176,16 @@ func (p *Printer) NoteMissing(cmd *cobra.Command, calls []wire.Call) {
 			"This machine's log was CHANGED: run %s to compare a call with its signed proof, or `bizra doctor` to "+
 				"check all calls.",
 			details(&calls[i]))
+	}
+
+	unchecked := map[string]int{}
+	for i := range calls {
+		unchecked[calls[i].Unchecked]++
+	}
+	delete(unchecked, "")
+	for _, reason := range slices.Sorted(maps.Keys(unchecked)) {
+		count := format.Count(unchecked[reason], "call was", "calls were")
+		cli.Note(cmd, "%s not checked for changes: %s.", count, reason)
 	}
 }
 

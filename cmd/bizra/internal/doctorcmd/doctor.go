@@ -110,8 +110,11 @@ func (opts *doctorOptions) run(cmd *cobra.Command, dirs []string) error {
 		return err
 	}
 
-	// Only this machine knows of records that have not left it, so a login does not replace this check.
+	// Only this machine has its log, and knows of records that have not left it, so a login does not replace this.
 	if dir, err := homedir.Find(); err == nil && dir.Has(settings.FileConfig) && !named && len(opts.cli) == 0 {
+		if servicedir.HasRegion(dir) {
+			findings = append(findings, finding{string(dir), checkLog(cmd, dir)})
+		}
 		findings = append(findings, finding{string(dir), checkDelivery(cmd, dir)})
 	}
 	return opts.printFindings(cmd, findings)
@@ -232,20 +235,7 @@ func (opts *doctorOptions) checkDirs(cmd *cobra.Command, dirs []string) (finding
 	for _, dir := range dirs {
 		findings = append(findings, checkFileSystem(dir)...)
 	}
-	findings = append(findings, checkMode(dir)...)
-
-	if len(opts.cli) > 0 || !servicedir.HasRegion(dir) {
-		return findings, nil
-	}
-
-	g, err := homedir.Open(string(dir))
-	if err != nil {
-		return nil, err
-	}
-
-	ctx, cancel := cli.WithTimeout(cmd, doctorTimeout)
-	defer cancel()
-	return append(findings, finding{g.Dir, checkLog(ctx, cmd, g)}), nil
+	return append(findings, checkMode(dir)...), nil
 }
 
 // checkMode returns a warning if the guard only observes, and otherwise nothing.

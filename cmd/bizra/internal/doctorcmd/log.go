@@ -1,7 +1,6 @@
 package doctorcmd
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -14,6 +13,7 @@ import (
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -21,8 +21,16 @@ import (
 const differencesShown = 5
 
 // checkLog compares the log of this machine with the proofs in the ledger.
-func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) wire.Finding {
+func checkLog(cmd *cobra.Command, dir homedir.Dir) wire.Finding {
 	result := wire.Finding{Code: "not-checked", Severity: wire.SeverityWarning, Subject: "log"}
+	home, err := homedir.Open(string(dir))
+	if err != nil {
+		result.Text = "not compared with the ledger: " + err.Error()
+		return result
+	}
+
+	ctx, cancel := cli.WithTimeout(cmd, doctorTimeout)
+	defer cancel()
 	same, differ, err := callview.LocalLog(cmd, home).Compare(ctx)
 	p, ok := errors.AsType[*wire.Problem](err)
 	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)

@@ -125,7 +125,7 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 	}
 
 	if l, ok := from.(*calllog.Log); ok {
-		l.MarkChanged(cmd.Context(), chosen)
+		l.Check(cmd.Context(), chosen)
 	}
 
 	printer := callview.NewPrinter(cmd)

@@ -59,7 +59,7 @@ func (a *analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 	if dirs != (client.Directories{}) {
 		fields["directories"] = dirs.Fields()
 	}
-	data, err := pci.FromGo(fields)
+	data, err := pci.FromGoWithin(fields, pci.Limits{BytesMax: pci.UnsignedBytesMax})
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the input: %w", err)
 	}

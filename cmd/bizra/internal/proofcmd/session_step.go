@@ -286,7 +286,7 @@ func (opts *sessionStepOptions) addCall(action *client.Action) error {
 			return usage.Errorf("--args cannot be used with --command")
 		}
 
-		args, err := pci.Parse([]byte(cmp.Or(opts.args, "{}")), pci.Limits{})
+		args, err := pci.Parse([]byte(cmp.Or(opts.args, "{}")), pci.Limits{BytesMax: pci.UnsignedBytesMax})
 		if err != nil || args.Kind() != pci.ObjectKind {
 			return usage.Errorf(`--args must be a JSON object, such as '{"amount":900}'`)
 		}

@@ -231,6 +231,7 @@ class Call:
         self.denial: Denied | None = Denied("bizra has not evaluated this call")
         self.output: object = None
         self.error: str | None = None
+        self.interrupted = False  # the tool was stopped or lost its connection, so its work may be complete
 
     def begin(self) -> Denied | None:
         """Requests a decision. This consumes the call's approval, so call it immediately before the tool runs."""
@@ -393,6 +394,7 @@ class Call:
         try:
             yield self
         except BaseException as error:
+            self.interrupted = not isinstance(error, Exception) or isinstance(error, TimeoutError | ConnectionError)
             if not isinstance(error, GeneratorExit):  # a reader may stop early
                 self.error = self.error or f"{type(error).__name__}: {error}"  # a traceback would read source files
             raise
@@ -425,4 +427,6 @@ class Call:
             result = {"output": plain(self.output, exact=False)} if self.error is None else {"error": self.error or "failed"}
         except Exception as error:
             result = {"output": f"<bizra could not read the result: {describe_error(error)}>", "unread": True}
+        if self.interrupted:
+            result["interrupted"] = True
         tell({"op": "finish", "session": self.session, "call": self.id, **result})

@@ -168,6 +168,7 @@ class _Integration:
                 self.forget(call)
                 if not stop:
                     call.output, call.error = event.get("tool_response"), event.get("error")
+                    call.interrupted = bool(event.get("is_interrupt"))
                     call.finish()
         if stop:
             tell({"op": "end", "session": event["session_id"]})

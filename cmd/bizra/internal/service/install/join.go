@@ -10,6 +10,7 @@ import (
 
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
@@ -263,6 +264,10 @@ func (h *installation) moveRecords(
 	defer func() { err = errors.Join(err, release()) }()
 
 	move := func() (err error) {
+		if from != to {
+			approval.NewManager(h.home).WithdrawAll(ctx)
+		}
+
 		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 		defer cancel()
 

@@ -106,13 +106,13 @@ func ServeUI(ctx context.Context, cfg ui.Config, port, first string, offer func(
 	return Serve(ctx, ownListener{l, isOwn}, a, cfg.Log)
 }
 
-// checkedCalls marks the calls that somebody changed in the log.
+// checkedCalls applies [calllog.Log.Check] to the calls that it returns.
 type checkedCalls struct{ *calllog.Log }
 
 func (c checkedCalls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	a, err := c.Log.List(ctx, q)
 	if err == nil {
-		c.MarkChanged(ctx, a.Calls)
+		c.Check(ctx, a.Calls)
 	}
 	return a, err
 }
@@ -123,6 +123,6 @@ func (c checkedCalls) Get(ctx context.Context, id string) (*wire.Call, error) {
 		return nil, err
 	}
 	one := []wire.Call{*call}
-	c.MarkChanged(ctx, one)
+	c.Check(ctx, one)
 	return &one[0], nil
 }

@@ -1,0 +1,214 @@
+package calllog
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"filippo.io/torchwood"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Values of [wire.Call.Unchecked].
+const (
+	uncheckedNotInLog    = "only the index still has the call"
+	uncheckedNotInLedger = "the current ledger lacks the proof"
+	uncheckedPruned      = "the region has pruned the proof"
+	uncheckedForbidden   = "reading the ledger requires a reader token in BIZRA_TOKEN"
+	uncheckedUnreachable = "the region has not responded in time"
+)
+
+const clockSkewMax = time.Hour // by which this machine may be ahead of its region
+
+// Check asks the region about calls that are about to be shown. It marks those whose proofs say something else than the
+// log, and those that it could not compare. It also gives open approval requests their current state.
+func (l *Log) Check(ctx context.Context, calls []wire.Call) {
+	records, err := l.readSubmitted(calls)
+	if err != nil {
+		for i := range calls {
+			calls[i].Unchecked = err.Error()
+		}
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	region := l.connect()
+	defer region.Close()
+
+	ledger := &entryReader{region: region, token: l.ReaderToken, bundles: map[int64][][]byte{}}
+	for i := range calls {
+		if logged, isSubmitted := records[calls[i].ID]; isSubmitted {
+			l.compareWithEntry(ctx, ledger, &calls[i], logged)
+		}
+	}
+	l.updateRequests(ctx, calls)
+}
+
+// readSubmitted returns the log's records of the calls that should have a proof. One that the log lacks is nil.
+func (l *Log) readSubmitted(calls []wire.Call) (map[string]*store.LogLine, error) {
+	// A call that leaves the outbox gets its proofs in the log at once, so the outbox is read first.
+	unsubmitted, err := record.New(l.Home).UnsubmittedIDs()
+	if err != nil {
+		return nil, err
+	}
+
+	records := map[string]*store.LogLine{}
+	missing := map[string]bool{}
+	for _, call := range calls {
+		if !strings.HasPrefix(call.ID, EntryPrefix) && !call.IsEvent() && !unsubmitted[call.ID] {
+			records[call.ID] = nil
+			missing[call.ID] = true
+		}
+	}
+	if len(missing) == 0 {
+		return records, nil
+	}
+
+	for logged, err := range l.Home.Store.RecordsAmong(missing) {
+		if err != nil {
+			return nil, err
+		}
+		if missing[logged.ID] {
+			records[logged.ID] = logged
+			delete(missing, logged.ID)
+		}
+		if len(missing) == 0 {
+			break
+		}
+	}
+	return records, nil
+}
+
+// compareWithEntry compares the record of a call, which may be nil, with the latest entry that it names.
+func (l *Log) compareWithEntry(ctx context.Context, ledger *entryReader, call *wire.Call, logged *store.LogLine) {
+	if logged == nil {
+		call.Unchecked = uncheckedNotInLog
+		return
+	}
+
+	for index := range ledger.candidates(ctx, logged) {
+		found, unchecked := ledger.read(ctx, index)
+		if found == nil {
+			call.Unchecked = unchecked
+			return
+		}
+		if found.Envelope == nil {
+			continue
+		}
+
+		// An entry that closes the call's session does not name the call.
+		proof := record.ReadLogFacts(found.Envelope.Payload.Data)
+		if proof.ID != logged.ID {
+			continue
+		}
+
+		proof.Verdict = found.Outcome.Verdict
+		call.Changed = call.Changed || record.New(l.Home).Compare(logged, proof) != ""
+		if call.Changed || logged.Result == "" || proof.Result != "" {
+			return
+		}
+		break // the entry with the result is missing
+	}
+
+	if logged.Error == "" { // a call that logs an error may never have had a proof
+		call.Unchecked = uncheckedNotInLedger
+	}
+}
+
+// entryReader reads single entries of a region's ledger.
+type entryReader struct {
+	region *client.Client
+	token  string
+
+	opening     sync.Once
+	tiles       *audit.Tiles
+	first, size int64
+	bundles     map[int64][][]byte // by their number
+	err         error              // ends all reading
+}
+
+func (r *entryReader) open(ctx context.Context) {
+	r.opening.Do(func() { r.tiles, r.first, r.size, r.err = openLedger(ctx, r.region, r.token) })
+}
+
+// candidates returns the indexes of the entries that may have a call's proofs, latest first. If somebody has deleted
+// them from the log, those are all entries since the call.
+func (r *entryReader) candidates(ctx context.Context, logged *store.LogLine) iter.Seq[int64] {
+	return func(yield func(int64) bool) {
+		for _, named := range slices.Backward(logged.Proofs) {
+			if named.Index != nil && !yield(*named.Index) {
+				return
+			}
+		}
+		if len(logged.Proofs) > 0 || logged.Error != "" {
+			return
+		}
+
+		r.open(ctx)
+		began, _ := time.Parse(store.TimeLayout, logged.At) // without it, the search ends by its timeout
+		earliest := began.Add(-clockSkewMax).UnixMilli()
+		for index := r.size - 1; yield(index) && index > 0; index-- {
+			if found, _ := r.read(ctx, index); found != nil && found.TimeMillis < earliest {
+				return
+			}
+		}
+	}
+}
+
+// read returns an entry, or else a value for [wire.Call.Unchecked].
+func (r *entryReader) read(ctx context.Context, index int64) (_ *entry.Entry, unchecked string) {
+	r.open(ctx)
+
+	number := index / torchwood.TileWidth
+	if r.err == nil && r.bundles[number] == nil && r.first <= index && index < r.size {
+		_, r.bundles[number], r.err = r.tiles.Entries(number)
+	}
+
+	problem, isProblem := errors.AsType[*wire.Problem](r.err)
+	switch {
+	case isProblem && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden):
+		return nil, uncheckedForbidden
+	case r.err != nil, ctx.Err() != nil:
+		return nil, uncheckedUnreachable
+	case index < 0 || index >= r.size:
+		return nil, uncheckedNotInLedger
+	case index < r.first:
+		return nil, uncheckedPruned
+	}
+
+	found, err := entry.Parse(r.bundles[number][index%torchwood.TileWidth])
+	if err != nil {
+		return nil, uncheckedNotInLedger
+	}
+	return found, ""
+}
+
+// updateRequests asks the region about the open approval requests among some calls, until it fails to respond.
+func (l *Log) updateRequests(ctx context.Context, calls []wire.Call) {
+	requests := approval.NewManager(l.Home)
+	for i := range slices.Backward(calls) {
+		call := &calls[i]
+		if !call.HasOpenRequest() || strings.HasPrefix(call.ID, EntryPrefix) {
+			continue
+		}
+
+		current, err := requests.State(ctx, &approval.Request{AgentID: call.AgentID, Call: call.Request})
+		if err != nil {
+			return
+		}
+		call.UpdateRequest(&current)
+	}
+}
