@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"regexp"
 	"time"
 
 	"github.com/bizra/bizra/agent/gateway/modelcall"
@@ -21,7 +22,7 @@ const usageWait = 3 * time.Second
 
 // The hidden output that is assumed for each choice of a response whose report never came.
 const (
-	hiddenTokensMin       = 8192
+	hiddenTokensMin       = 8192 // if the client has hung up
 	hiddenTokensPerSecond = 200
 )
 
@@ -49,24 +50,30 @@ func outliveClient(request context.Context) (context.Context, context.CancelFunc
 	return ctx, func() { release(); cancel() }
 }
 
+var contextIsFull = regexp.MustCompile(`(?i)context[ _](length|window|size)`)
+
 // mayRefuseUsage reports whether the cause of a failure may be the field of [dialect.Request.WithUsage].
 func (f *failure) mayRefuseUsage() bool {
-	var reply struct{ Error struct{ Param, Code any } }
+	var reply struct{ Error struct{ Param any } }
 	_ = json.Unmarshal(f.body, &reply) // an error of another form names no cause
 
 	namesField := bytes.Contains(f.body, []byte("stream_options")) || bytes.Contains(f.body, []byte("include_usage"))
-	namesOther := reply.Error.Param != nil || reply.Error.Code == "context_length_exceeded"
+	namesOther := reply.Error.Param != nil || contextIsFull.Match(f.body)
 	isBadRequest := f.status == http.StatusBadRequest || f.status == http.StatusUnprocessableEntity
 	return isBadRequest && (namesField || !namesOther)
 }
 
 // chargeUnreported completes the usage of a response that was cut off before its report, after it had run for a time.
-func chargeUnreported(response *modelcall.Response, request *dialect.Request, took time.Duration) {
+func chargeUnreported(response *modelcall.Response, request *dialect.Request, took time.Duration, hasHungUp bool) {
 	if request.API == dialect.Embeddings {
 		return
 	}
 
-	hidden := max(hiddenTokensMin, int64(took.Seconds())*hiddenTokensPerSecond) * request.Choices
-	assumed := response.OutputTokens + hidden
+	hidden := int64(took.Seconds()) * hiddenTokensPerSecond
+	if hasHungUp {
+		hidden = max(hidden, hiddenTokensMin)
+	}
+
+	assumed := response.OutputTokens + hidden*request.Choices
 	response.OutputTokens = min(assumed, max(cmp.Or(request.MaxTokens, assumed), response.OutputTokens))
 }

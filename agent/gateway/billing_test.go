@@ -43,6 +43,7 @@ func TestBilling_RetriesWithoutUsageIfBackendRefusesIt(t *testing.T) {
 		`{"error":{"message":"unknown field stream_options"}}`:              2,
 		`{"detail":"extra inputs are not permitted"}`:                       2,
 		`{"error":{"code":"context_length_exceeded","message":"too long"}}`: 1,
+		`{"error":{"param":null,"message":"maximum context length is 9"}}`:  1,
 	} {
 		b := newFakeBackend(t, respondWith(http.StatusBadRequest, refusal))
 		h := newHarness(t, pricedBackendConfig, b.url)
@@ -63,6 +64,7 @@ func TestBilling_ChargesClientThatHangsUp(t *testing.T) {
 		"the report never comes": {"", hiddenTokensMin + 1},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel() // each waits for usageWait
 			ctx, hangUp := context.WithCancel(t.Context())
 			defer hangUp()
 			b := newFakeBackend(t, func(w http.ResponseWriter, r *http.Request) {
@@ -70,7 +72,7 @@ func TestBilling_ChargesClientThatHangsUp(t *testing.T) {
 				<-ctx.Done()
 				_, _ = io.WriteString(w, c.rest)
 				_ = http.NewResponseController(w).Flush()
-				panic(http.ErrAbortHandler)
+				<-r.Context().Done()
 			})
 			h := newHarness(t, pricedBackendConfig, b.url)
 
@@ -97,7 +99,25 @@ func TestChargeUnreported_GrowsWithTimeUpToLimit(t *testing.T) {
 		{`"max_completion_tokens":500,`, time.Hour, 500},
 	} {
 		response := modelcall.Response{OutputTokens: 10}
-		chargeUnreported(&response, check.Must(dialect.Read(dialect.Chat, []byte(requestBody("m", c.fields)))), c.took)
+		chargeUnreported(&response, check.Must(dialect.Read(dialect.Chat, []byte(requestBody("m", c.fields)))), c.took, true)
 		check.Equal(t, response.OutputTokens, c.want)
+	}
+}
+
+func TestBilling_AssumesNoReasoningAfterOutage(t *testing.T) {
+	for name, backend := range map[string]http.HandlerFunc{
+		"a reset":         func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		"a login page":    respondWith(http.StatusOK, "<html>"),
+		"a broken stream": streamEvents(strings.Replace(chatText, `"stop"`, "null", 1)),
+	} {
+		h := newHarness(t, pricedBackendConfig, newFakeBackend(t, backend).url)
+		response, err := h.send(t.Context(), pathChat, requestBody("m", streamField))
+		noError(t, err)
+		check.Must(io.Copy(io.Discard, response.Body))
+		noError(t, response.Body.Close())
+
+		if charged := h.awaitRecord(response.Header.Get(HeaderProof)).Response.OutputTokens; charged >= hiddenTokensMin {
+			t.Errorf("%s costs %d output tokens", name, charged)
+		}
 	}
 }

@@ -167,6 +167,10 @@ func (g *gateway) tryTarget(ex *exchange, t *models.Target) *failure {
 	defer func() { _ = g.meter.After(ex.r.Context(), ticket, response) }()
 
 	ex.w.Header().Set(HeaderProof, ticket.ID)
+	request.OnItem = nil
+	if ex.r.URL.Path == dialect.Responses.Path() && t.Backend.Peer == "" { // a compaction or a peer may repeat any ID
+		request.OnItem = ex.items.add
+	}
 	request.MaskError = func(text []byte) []byte { return maskKeys(text, keys) }
 	failed := g.sendAskingForUsage(ex, t, backendRequest{out, request}, &response)
 	if ex.free != "" { // a stored response repeats the counts that were recorded when it was made

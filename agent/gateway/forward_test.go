@@ -336,7 +336,7 @@ func TestForward_FallsBackToLessPrivateTierOnlyIfDown(t *testing.T) {
 		wantToPool int
 	}{
 		"overloaded":             {respondWith(503, `{"error":"loading"}`), 200, 1},
-		"crashed":                {respondWith(500, `{"error":"out of memory"}`), 200, 1},
+		"crashed":                {respondWith(500, `{"error":"runner: context deadline exceeded"}`), 200, 1},
 		"a full context window":  {streamEvents(failed), 200, 0},
 		"the same as status 500": {respondWith(500, `{"error":"the request exceeds the context size"}`), 500, 0},
 		"a wrong key":            {respondWith(401, `{"error":"no"}`), 401, 0},
@@ -354,6 +354,20 @@ aliases: {both: [own, pool]}`, own.url, pool.url)
 			h.expectStatus(c.status, "/v1/responses", `{"model":"both","input":"hello"}`)
 			check.Equal(t, []int{own.requestCount(), pool.requestCount()}, []int{1, c.wantToPool})
 		})
+	}
+}
+
+func TestForward_WrongSchemeIsNoOutage(t *testing.T) {
+	own, pool := newFakeBackend(t, nil), newFakeBackend(t, respondWith(200, chatResponse))
+	for models, status := range map[string]int{"": http.StatusNotFound, ", models: {m: {}}": http.StatusBadGateway} {
+		h := newHarness(t, `
+backends:
+  own: {tier: edge, url: %q%s}
+  pool: {tier: pool, url: %q, models: {m: {}}}
+aliases: {both: [own, pool]}`, strings.Replace(own.url, "http", "https", 1), models, pool.url)
+
+		h.expectStatus(status, pathChat, requestBody("both", ""))
+		check.Equal(t, pool.requestCount(), 0)
 	}
 }
 

@@ -303,9 +303,6 @@ func (g *gateway) receiveBody(ex *exchange) {
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
 		netutil.MarkBusy(ex.r)
-		if ex.r.URL.Path == dialect.Responses.Path() { // a compaction repeats IDs that the client has chosen
-			ex.request.OnItem = ex.items.add
-		}
 		g.serveWithHiddenDenials(ex)
 	}
 }

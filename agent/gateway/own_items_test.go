@@ -10,7 +10,8 @@ import (
 )
 
 func TestOwnItems_OnlyTheirTokenMaySendThemBack(t *testing.T) {
-	const search = `{"type":"web_search_call","id":"ws_1","status":"completed"}`
+	const search = `{"type":"web_search_call","id":"ws_1"},{"type":"code_interpreter_call","id":"ci_1","container_id":"cntr_1"},` +
+		`{"type":"message","role":"assistant","content":[{"annotations":[{"container_id":"cntr_2","file_id":"cfile_1"}]}]}`
 	const replay = `{"model":"m","input":[` + search + `]}`
 	h, _ := newSingleBackendHarness(t, respondWith(http.StatusOK, `{"output":[`+search+`]}`))
 

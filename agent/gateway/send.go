@@ -45,15 +45,17 @@ func (g *gateway) send(ex *exchange, t *models.Target, out backendRequest, recor
 	began := time.Now()
 	response, isSent, err := out.roundTrip(t.Transport)
 	if err != nil {
-		// The backend has probably read the prompt, and charges for it.
-		if isSent || ex.r.Context().Err() != nil {
+		// Unless the backend has dropped the request at once, it has probably read the prompt, and charges for it.
+		hasHungUp := ex.r.Context().Err() != nil
+		if hasHungUp || (isSent && time.Since(began) >= time.Second) {
 			*recorded = modelcall.Response{Interrupted: true, Estimated: true, InputTokens: out.body.EstimatedInput()}
 		}
-		if isSent && ex.isBilled(t) {
-			chargeUnreported(recorded, out.body, time.Since(began))
+		if recorded.Interrupted && isSent && ex.isBilled(t) {
+			chargeUnreported(recorded, out.body, time.Since(began), hasHungUp)
 		}
+
 		reason := "failed to connect: " + secret.Mask(err.Error())
-		return &failure{status: http.StatusBadGateway, reason: reason, isDown: true}
+		return &failure{status: http.StatusBadGateway, reason: reason, isDown: models.IsOutage(err)}
 	}
 	defer response.Body.Close()
 
@@ -82,8 +84,8 @@ func (g *gateway) send(ex *exchange, t *models.Target, out backendRequest, recor
 
 	relayed, err := dialect.Relay(ex.w, response, out.body, g.newEvaluator(ex))
 	*recorded = describeResponse(&relayed, err, t, out.body)
-	if relayed.Uncounted && !relayed.Complete && relayed.Failure == nil && ex.isBilled(t) {
-		chargeUnreported(recorded, out.body, time.Since(began))
+	if relayed.MayHideOutput && dialect.IsBroken(err) && ex.isBilled(t) {
+		chargeUnreported(recorded, out.body, time.Since(began), ex.r.Context().Err() != nil)
 	}
 
 	// Once the client has a part of the response, no other target can be tried.
@@ -134,7 +136,8 @@ func describeResponse(a *dialect.Response, err error, t *models.Target, request 
 }
 
 // blamesRequest matches an error with status 500 that the request has caused. llama.cpp and Ollama have many.
-var blamesRequest = regexp.MustCompile(`(?i)context|too (long|large)|exceed|invalid|not support|unsupported|pars`)
+var blamesRequest = regexp.MustCompile(
+	contextIsFull.String() + `|too (long|large)|exceeds|invalid|not support|unsupported|pars`)
 
 // readFailure returns the failure for a backend's response with an error status.
 func readFailure(response *http.Response, t *models.Target, api dialect.API) *failure {

@@ -217,16 +217,14 @@ func (s *remote) post(ctx context.Context, msg *message, from *stream) error {
 // followStream reads a stream, and opens it again whenever the server or the network ends it. A request gives up after
 // [outageMax], so that its client gets an error.
 func (s *remote) followStream(ctx context.Context, msg *message, from *stream) error {
-	var outage time.Duration
-	for {
+	for lost := time.Now(); ; {
 		err := s.roundTrip(ctx, http.MethodGet, msg, from)
 		pause := cmp.Or(from.retry, reconnectAfter)
-		switch {
+		switch outage := time.Since(lost); {
 		case err == nil || errors.Is(err, errInterrupted):
-			outage = 0
+			lost = time.Now()
 		case errors.Is(err, errUnreachable) && (msg.method == "" || outage < outageMax):
 			pause = max(pause, min(outage/4, backoffMax))
-			outage += pause
 		default:
 			return err
 		}
@@ -297,7 +295,7 @@ func explainHTTPError(res *http.Response, body []byte, msg *message, from *strea
 		from.session != "" && code == http.StatusBadRequest && unknownSession.Match(body):
 		from.refusal = body
 		return errSessionEnded
-	case res.Request.Method == http.MethodGet && code >= http.StatusBadGateway && code <= http.StatusGatewayTimeout:
+	case res.Request.Method == http.MethodGet && slices.Contains([]int{408, 409, 429, 500, 502, 503, 504}, code):
 		return fmt.Errorf("%w to %s, which returned HTTP %d", errUnreachable, host, code)
 	}
 

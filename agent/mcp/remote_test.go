@@ -224,7 +224,7 @@ func TestRemote_ResumesCallAfterOutage(t *testing.T) {
 		case r.Method == http.MethodPost:
 			writeEvent(w, "id: e1\nretry: 1\ndata:")
 		case attempts.Add(1) == 1:
-			w.WriteHeader(http.StatusBadGateway)
+			w.WriteHeader(http.StatusConflict)
 		case attempts.Load() < 5:
 			panic(http.ErrAbortHandler)
 		default:

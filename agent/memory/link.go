@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -119,16 +120,37 @@ func (s *Store) projectAt(dir string) string {
 		present = s.projectName(dir) // it notes a project that has replaced an earlier one
 	}
 
-	parent, _ := filepath.EvalSymlinks(filepath.Dir(dir)) // "" if it is gone too
-	kept := filepath.Join(cmp.Or(parent, filepath.Dir(dir)), filepath.Base(dir))
-
-	// A bare repository has no .git.
-	for _, repository := range []string{filepath.Join(kept, ".git"), kept} {
+	for _, repository := range repositoriesAt(dir) {
 		if name := s.latestNameAt(repository); s.projectDir(name) != "" {
 			return name
 		}
 	}
 	return cmp.Or(present, s.latestNameAt(repositoryOf(dir)))
+}
+
+// repositoriesAt returns the possible values of [repositoryOf] for a project in this very directory, which may be gone.
+func repositoriesAt(dir string) []string {
+	parent, _ := filepath.EvalSymlinks(filepath.Dir(dir)) // "" if it is gone too
+	kept := filepath.Join(cmp.Or(parent, filepath.Dir(dir)), filepath.Base(dir))
+	return []string{filepath.Join(kept, ".git"), kept} // a bare repository has no .git
+}
+
+// projectToLink returns the project that a link from this project to a directory means.
+func (s *Store) projectToLink(dir string) string {
+	project := s.projectAt(dir)
+	if project == s.projectName(s.dir) {
+		return s.projectBefore(s.dir)
+	}
+
+	// If this project comes from there, it means itself, even if another one has taken its place.
+	own := claimMark(repositoryOf(s.dir))
+	for _, repository := range repositoriesAt(dir) {
+		marks := s.readMarks(repository)
+		if at := slices.Index(marks, own); at >= 0 && own != "" {
+			return s.nameOfMark(repository, marks, at)
+		}
+	}
+	return project
 }
 
 // projectBefore returns the project that was at the path of this one before it, or else this one.

@@ -103,3 +103,22 @@ func TestProjectName_KeepsUnmarkedProject(t *testing.T) {
 	check.Equal(t, s.projectName(dir), name)
 	check.Equal(t, s.projectDir(name), dir)
 }
+
+func TestProjectToLink_PrefersMovedProjectToItsSuccessor(t *testing.T) {
+	home, root := newHome(t), check.Must(filepath.EvalSymlinks(t.TempDir()))
+	old, moved := filepath.Join(root, "app"), filepath.Join(root, "moved")
+	create := func() string {
+		s := OfPerson(home, old)
+		check.NoError(t, os.MkdirAll(filepath.Join(old, ".git"), homefile.DirMode), s.saveProjectDir(old))
+		return s.projectName(old)
+	}
+
+	name := create()
+	check.NoError(t, os.Rename(old, moved))
+	check.Equal(t, OfPerson(home, old).projectName(old), name) // a server still runs there
+
+	if successor := create(); successor == name {
+		t.Error("the successor has the name of the moved project")
+	}
+	check.Equal(t, OfPerson(home, moved).projectToLink(old), name)
+}

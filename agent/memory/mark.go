@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"bytes"
 	"crypto/rand"
 	"os"
 	"path/filepath"
@@ -33,7 +34,7 @@ func claimMark(repository string) string {
 	buffer := make([]byte, markBytesMax)
 	size, _ := unix.Getxattr(dir, markAttribute, buffer)
 	mark := string(buffer[:max(size, 0)])
-	if mark == "" {
+	if mark == "" || isClone(repository) {
 		mark = rand.Text()
 	}
 
@@ -47,6 +48,13 @@ func claimMark(repository string) string {
 		return string(buffer[:max(size, 0)])
 	}
 	return mark
+}
+
+// isClone reports whether a repository has come from elsewhere, and is not the directory's earlier content.
+func isClone(repository string) bool {
+	reflog, _ := homefile.ReadBounded(filepath.Join(repository, "logs", "HEAD"))
+	first, _, _ := bytes.Cut(reflog, []byte("\n"))
+	return bytes.Contains(first, []byte("\tclone: "))
 }
 
 // claimWritten returns the mark in a file that this or another process has just written.
@@ -68,6 +76,10 @@ func (s *Store) readMarks(repository string) (marks []string) {
 // noteMark marks the project at a path, and returns its position among the path's marks.
 func (s *Store) noteMark(repository string) (marks []string, at int) {
 	marks = s.readMarks(repository)
+	if homefile.IsMissing(filepath.Dir(repository)) { // it was moved while a server runs in it
+		return marks, len(marks) - 1
+	}
+
 	mark := claimMark(repository)
 	if at = slices.Index(marks, mark); at >= 0 {
 		return marks, at

@@ -137,10 +137,7 @@ func (s *Store) linkTo(target string) (link projectLink, err error) {
 		return projectLink{Project: scope}, err
 	}
 
-	project := s.projectAt(dir)
-	if project == s.projectName(s.dir) {
-		project = s.projectBefore(s.dir)
-	}
+	project := s.projectToLink(dir)
 	if link, err = s.linkOf(project); err != nil {
 		return link, err
 	}

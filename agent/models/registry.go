@@ -244,11 +244,13 @@ func (r *Registry) routeAlias(
 			choice := fmt.Sprintf("choice %d of %d for alias %s", i+1, len(c.Aliases[name]), name)
 			t.Why = strings.Join(append([]string{choice}, earlier...), "; ")
 			targets = append(targets, t)
-		case s.err != nil:
+		case s.isDown():
 			skipped = append(skipped, Skipped{
 				Reason: fmt.Sprintf("backend %s is down: %v", backend, s.err),
 				Down:   true,
 			})
+		case s.err != nil:
+			skipped = append(skipped, Skipped{Reason: fmt.Sprintf("backend %s has a wrong url or key: %v", backend, s.err)})
 		case model == "":
 			skipped = append(skipped, Skipped{
 				Reason: fmt.Sprintf("backend %s does not serve exactly one model, so the alias must specify one",
@@ -411,6 +413,9 @@ func (r *Registry) unknownModelError(ctx context.Context, c *Config, model strin
 	for _, b := range c.backendsByTier() {
 		s := r.currentSurvey(ctx, b, false)
 		known = append(known, modelNames(b, s)...)
+		if named, _, _ := strings.Cut(model, "/"); named == b.Name && s.isDown() {
+			return fmt.Errorf("backend %s is down: %w", b.Name, s.err)
+		}
 		if s.err != nil {
 			down += fmt.Sprintf("; backend %s is down: %v", b.Name, s.err)
 		}

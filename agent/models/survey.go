@@ -2,6 +2,7 @@ package models
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -302,9 +303,16 @@ func (s *survey) isDown() bool {
 		return IsDownStatus(int(status))
 	}
 
-	name, isLookup := errors.AsType[*net.DNSError](s.err)
-	isMisspelled := (isLookup && name.IsNotFound) || errors.Is(s.err, errMissing) || errors.Is(s.err, fs.ErrNotExist)
-	return s.err != nil && !isMisspelled
+	return s.err != nil && !errors.Is(s.err, errMissing) && !errors.Is(s.err, fs.ErrNotExist) && IsOutage(s.err)
+}
+
+// IsOutage reports whether the cause of a connection's error is not a wrong host name, scheme or certificate.
+func IsOutage(err error) bool {
+	name, isLookup := errors.AsType[*net.DNSError](err)
+	_, isPlainHTTP := errors.AsType[tls.RecordHeaderError](err)
+	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	isUnknown := isLookup && name.IsNotFound
+	return !isUnknown && !isPlainHTTP && !isUntrusted
 }
 
 func (r *Registry) getJSON(ctx context.Context, b Backend, address string, reply any) error {

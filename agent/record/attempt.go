@@ -29,6 +29,7 @@ type Attempt struct {
 	// Package approval sets these.
 	Awaits       ApprovalRequest // nil unless the attempt is denied until a person approves it
 	Refused      bool            // the ledger has a step of the attempt that did not let it run
+	isCounted    bool            // in [store.Unrecorded]
 	Ticket       *Ticket         // nil unless the region has allowed the attempt's step
 	SharedRecord string          // record of the first integration's call, whose approval or count covers this attempt
 

@@ -37,6 +37,7 @@ var interruption = regexp.MustCompile(strings.Join([]string{
 	// HTTP and MCP clients
 	`^(\w+: )?(Request ('.*' )?(timed out|cancell?ed)|Timed out while waiting|Connection closed|timeout of \d)`,
 	`^\w+: (fetch failed|terminated$|socket hang up|aborted$|<urlopen error|(\w+ )?E(CONNRESET|TIMEDOUT|PIPE))`,
+	`^(\w+: )?(Request|Th(is|e) operation) (was )?aborted`,
 	`MCP error -32(000: Connection closed|001: |800: )`,
 	`^MCP server "[^"]*" .*(timed out|disconnected|closed)`,
 	`^bizra( mcp:| rejected a message from the server)`,

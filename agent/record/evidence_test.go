@@ -1,6 +1,7 @@
 package record
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/bizra/bizra/agent/store"
@@ -44,4 +45,17 @@ func TestFinish_LateResultCompletesInterruptedCall(t *testing.T) {
 
 	check.Equal(t, finish(Result{Failed: true, Interrupted: true}), []string{""})
 	check.Equal(t, finish(Result{}), []string{store.ResultDone})
+}
+
+func TestFinish_WarnsOfRepeatedTimeouts(t *testing.T) {
+	r, warning := newRecorder(t), ""
+	for i := 0; i < 10 && warning == ""; i++ {
+		call := refundCall(hookEvent)
+		call.ID = fmt.Sprint(i)
+		check.NoError(t, r.StoreToolCall(t.Context(), allowedAttempt(r, call), effect.Allow, ""))
+		warning = check.Must(r.Finish(t.Context(), call, Result{Failed: true, Output: []byte(`"Request timed out"`)}, nil))
+	}
+	if warning == "" {
+		t.Error("ten equal timeouts cause no warning")
+	}
 }

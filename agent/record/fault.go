@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
@@ -51,7 +52,7 @@ func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.
 	// A denial may stay in memory for long, so it keeps only what its record needs, and not the input.
 	denied := &Attempt{Line: att.Line, Pending: att.Pending}
 	denied.Line.Micros = max(time.Since(att.Began).Microseconds(), 1)
-	store.AddUnrecorded(r.home.Dir, denied.Line.Agent, 1)
+	denied.isCounted = store.AddUnrecorded(r.home.Dir, denied.Line.Agent, 1)
 	r.lateDenials.add(denied)
 	r.StoreLateDenials(ctx)
 }
@@ -86,6 +87,13 @@ func (r *Recorder) StoreLateDenials(ctx context.Context) {
 	attempts := r.lateDenials.takeAll()
 	for i, att := range attempts {
 		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
+			// Another process has left a gap for it, which a record would make false.
+			if att.isCounted && store.Unrecorded(r.home.Dir)[settings.AgentName(att.Line.Agent)] == 0 {
+				att.Line.Decision = effect.Deny
+				tx.Log(att.Line)
+				return nil
+			}
+
 			err := r.storeFaultDenial(tx, att)
 			if errors.Is(err, outbox.ErrFull) {
 				return nil // the line in the log is all that can be stored

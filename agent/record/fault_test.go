@@ -1,6 +1,7 @@
 package record
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -48,4 +49,26 @@ func TestWithhold_StoresDenialOnceStoreWorksAgain(t *testing.T) {
 	if lines[0].Error == "" {
 		t.Error("the logged denial has no error, want its fault")
 	}
+}
+
+func TestStoreLateDenials_AddsNoRecordAfterItsGap(t *testing.T) {
+	r := newRecorder(t)
+	repair := damageStore(t, r.home)
+	r.StoreFault(t.Context(), allowedAttempt(r, refundCall(hookEvent)), effect.Deny, store.ErrDamaged)
+	repair()
+
+	countItems := func() (items int) {
+		check.NoError(t, r.home.Store.View(func(tx *store.Tx) { items = len(slices.Collect(tx.Items())) }))
+		return items
+	}
+	New(r.home).StoreGaps(t.Context()) // as another process would
+	withGap := countItems()
+
+	r.StoreLateDenials(t.Context())
+	check.Equal(t, countItems(), withGap)
+	for line := range r.home.Store.Records() {
+		check.Equal(t, line.Decision, effect.Deny)
+		return
+	}
+	t.Error("the log lacks the denial")
 }

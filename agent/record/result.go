@@ -135,7 +135,14 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		pending.Data.Meta.Log.Digest = extendLogDigest(r.home.Settings, pending.Data.Meta.Log.Digest, line.Ran)
 	}
 
+	// A command that times out again and again is a loop too. Its late result is not another call.
+	turn := tx.Turn(call.Session)
+	if !pending.Interrupted {
+		line.Wasted = report.observation.addTo(turn)
+		report.warning = cmp.Or(report.warning, loopWarning(turn, call.Tool))
+	}
 	if report.name == "" {
+		tx.PutTurn(turn)
 		return r.storeInterruption(tx, pending, line)
 	}
 
@@ -148,11 +155,8 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		report.output = newFullText(r.home.Settings, report.result.Output, false)
 	}
 
-	turn := tx.Turn(call.Session)
-	line.Wasted = report.observation.addTo(turn)
 	line.Millis = pending.elapsedMillis()
 	line.Approval = pending.Data.Approval
-	report.warning = cmp.Or(report.warning, loopWarning(turn, call.Tool))
 	r.trustApprovedTargets(tx, pending)
 
 	if call.ID != "" {

@@ -35,19 +35,19 @@ func Unrecorded(dir string) map[string]int64 {
 	return counts
 }
 
-// AddUnrecorded changes an agent's count in [Unrecorded], but not below 0. It ignores errors, because it is the last
-// resort after one.
-func AddUnrecorded(dir, agent string, calls int64) {
+// AddUnrecorded changes an agent's count in [Unrecorded], but not below 0. It only reports whether that has
+// worked, because it is the last resort after an error.
+func AddUnrecorded(dir, agent string, calls int64) bool {
 	name := settings.AgentName(agent)
 	if calls < 0 && Unrecorded(dir)[name] == 0 {
-		return
+		return false
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), logTimeout)
 	defer cancel()
 	file, err := durable.Lock(ctx, filepath.Join(dir, fileUnrecorded), durable.LockPoll)
 	if err != nil {
-		return
+		return false
 	}
 	defer file.Close()
 
@@ -57,5 +57,6 @@ func AddUnrecorded(dir, agent string, calls int64) {
 	}
 
 	text := homefile.Marshal(counts)
-	_, _ = file.WriteAt(append(text, bytes.Repeat([]byte(" "), max(unrecordedBytes-len(text), 0))...), 0)
+	_, err = file.WriteAt(append(text, bytes.Repeat([]byte(" "), max(unrecordedBytes-len(text), 0))...), 0)
+	return err == nil
 }

@@ -70,7 +70,9 @@ func ReceiverOf(kind, address string, getenv func(string) string) Receiver {
 	exporters := strings.Split(cmp.Or(getenv("OTEL_"+kind+"_EXPORTER"), "otlp"), ",")
 	isWanted := slices.Contains(exporters, "otlp") && !strings.EqualFold(getenv("OTEL_SDK_DISABLED"), "true")
 	common := ""
-	if base := getenv(prefix + "ENDPOINT"); base != "" && isWanted && setting("PROTOCOL") != "grpc" {
+	base := getenv(prefix + "ENDPOINT")
+	isHTTP := strings.HasPrefix(base, "http://") || strings.HasPrefix(base, "https://")
+	if isWanted && isHTTP && setting("PROTOCOL") != "grpc" {
 		common = strings.TrimSuffix(base, "/") + "/v1/" + strings.ToLower(kind)
 	}
 

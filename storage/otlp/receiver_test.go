@@ -63,6 +63,7 @@ func TestReceiverOf_ReadsCommonEndpoint(t *testing.T) {
 		"": "https://a.example/otlp/v1/logs",
 		"OTEL_EXPORTER_OTLP_LOGS_ENDPOINT=https://b.example": "https://b.example",
 		"OTEL_EXPORTER_OTLP_PROTOCOL=grpc":                   "",
+		"OTEL_EXPORTER_OTLP_ENDPOINT=collector:4317":         "",
 		"OTEL_LOGS_EXPORTER=none":                            "",
 	} {
 		name, value, _ := strings.Cut(other, "=")

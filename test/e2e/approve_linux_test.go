@@ -268,3 +268,23 @@ func TestApprove_InBrowser(t *testing.T) {
 		}
 	}
 }
+
+func TestApprover_NewLedgerKeepsMemories(t *testing.T) {
+	t.Parallel()
+	for _, isStopped := range []bool{false, true} {
+		u := newUser(t)
+		u.up()
+		u.mustRun("memory", "add", "The tests need Postgres.")
+		if isStopped {
+			u.mustRun("down", "--yes")
+		}
+
+		chooses := [][2]string{{"Passphrase (leave empty", passphrase}, {"again", passphrase}}
+		if screen, code := u.runInTerminal(chooses, "up", "--yes", "--approver"); code != 0 {
+			t.Fatalf("bizra up --approver: exit %d, want 0; the screen:\n%s", code, screen)
+		}
+		if found := u.mustRun("memory", "search", "postgres"); !strings.Contains(found, "need Postgres") {
+			t.Errorf("stopped %t: the new ledger has the memories %q", isStopped, found)
+		}
+	}
+}

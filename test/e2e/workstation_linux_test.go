@@ -72,6 +72,9 @@ func TestWorkstation_LogHasCurrentStateOfApproval(t *testing.T) {
 
 	operateAt(r, voter, "access", "revoke", "ada.approver", "--yes")
 	expectState("pending")
+	if shown := u.mustRun("log", "show", "1"); !strings.Contains(shown, "pending") {
+		t.Errorf("bizra log show prints\n%swant a pending request", shown)
+	}
 	expectState("pending", "--node", voter.Ready.HTTP)
 
 	u.mustRun("hook", "flush")

@@ -105,7 +105,7 @@ def test_a_canceled_call_is_not_failed(shop: list[str], mode: str, tmp_path: Pat
             with pytest.raises(asyncio.CancelledError):
                 await call
 
-            signal.touch()
+            await asyncio.to_thread(signal.touch)
             return text(await c.call_tool("await_file", arguments))
 
     direct = Client(shop[1], mode=mode) if shop[0] == "--url" else connect(SHOP, mode=mode)

@@ -7,7 +7,7 @@ that the gateway treats it accordingly.
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any, get_args, get_type_hints
 
 import anthropic.types
 import anthropic.types.beta
@@ -15,7 +15,7 @@ import openai.types.beta
 import openai.types.chat
 import openai.types.responses
 import pytest
-from typing_extensions import get_type_hints, is_typeddict
+from typing_extensions import is_typeddict
 
 KNOWN = json.loads((Path(__file__).resolve().parents[2] / "agent/models/dialect/testdata/provider_types.json").read_text())
 REQUESTS = [

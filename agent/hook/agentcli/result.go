@@ -114,7 +114,7 @@ func (s *status) isInterruption() bool {
 
 	// A shell reports SIGHUP, SIGINT, SIGKILL and SIGTERM like this.
 	code := s.exitCode()
-	return code != nil && slices.Contains([]int{129, 130, 137, 143}, *code)
+	return code != nil && (*code < 0 || slices.Contains([]int{129, 130, 137, 143}, *code))
 }
 
 // exitCode returns the exit code of a command, or nil if the result has none.

@@ -38,7 +38,6 @@ type Response struct {
 	Extras Extras
 
 	Estimated  bool      // the backend did not report all of the usage, or reported counts of unknown meaning
-	Uncounted  bool      // it did not report the final output, so only what was visible is counted
 	Started    bool      // the client has received something, so no other backend may respond
 	Complete   bool      // the backend sent the response to its end
 	Truncated  bool      // the model stopped at a limit of tokens
@@ -46,6 +45,8 @@ type Response struct {
 	FirstToken time.Time // zero if none came
 	Body       []byte    // as the backend sent it, without the chunk of [Request.WithUsage]
 	Failure    []byte    // the backend's error as JSON, if it sent one in place of the response or in the stream
+
+	MayHideOutput bool // the backend did not report the final output, which may exceed what was visible
 
 	Calls        []ToolCall
 	InvalidCalls int // calls whose arguments are not JSON

@@ -68,7 +68,7 @@ type Request struct {
 	// must continue with [Request.WithDenials] or [WriteText].
 	HideDenials func(denials []Denial, passed []string)
 
-	// If OnItem is set, [Relay] passes it the ID of each output item of Responses, before the client gets the item.
+	// If OnItem is set, [Relay] passes it the IDs in each output item of Responses, before the client gets the item.
 	OnItem func(id string)
 
 	// If MaskError is set, [Relay] applies it to the backend's error, before the client gets that.

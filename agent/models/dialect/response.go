@@ -33,6 +33,7 @@ type reader struct {
 
 	hiddenUsage []byte // the event that only the gateway has asked for
 
+	hasReasoned       bool
 	ended             bool  // the API's last event has come
 	finished          int64 // choices of Chat
 	blocks            int64 // content blocks of Messages
@@ -498,7 +499,10 @@ func (s *reader) readBlockEvent(kind string, doc value) {
 func (s *reader) readBlock(block value) *call {
 	s.addText(block.get("text"))
 	s.blocks++
-	if block.get("type").text() != "tool_use" {
+
+	kind := block.get("type").text()
+	s.hasReasoned = s.hasReasoned || strings.HasSuffix(kind, "thinking")
+	if kind != "tool_use" {
 		return nil
 	}
 
@@ -600,8 +604,9 @@ func (s *reader) readItem(event string, item value) *call {
 	kind := item.get("type").text()
 	id := item.get("call_id").text()
 	itemID := item.get("id").text()
-	if itemID != "" && s.request.OnItem != nil {
-		s.request.OnItem(itemID)
+	s.hasReasoned = s.hasReasoned || kind == "reasoning"
+	if s.request.OnItem != nil {
+		visitIDsOfItem(item.withOwnFault(), s.request.OnItem)
 	}
 
 	ranAtProvider := strings.HasSuffix(kind, "_output") || item.get("execution").text() == "server"

@@ -10,7 +10,7 @@ const storedDepthMax = 32
 
 // NamesStoredObject reports whether the request could make a backend use something that an earlier request has stored
 // there: a response, an item of one, a conversation, a file or a container. It also returns true if it cannot tell.
-// The items of Responses for whose IDs isOwn is true do not count.
+// The IDs from [Request.OnItem], for which isOwn is true, do not count.
 func (r *Request) NamesStoredObject(isOwn func(id string) bool) bool {
 	doc := parse(r.Body)
 	return namesStoredObject("", doc, 0, isOwn) || *doc.fault != nil
@@ -44,10 +44,26 @@ func namesStoredObject(name string, field value, depth int, isOwn func(string) b
 	})
 }
 
-// itemNamedBy returns the ID of the stored item of Responses that a field itself names, if any.
+// visitIDsOfItem passes on the IDs that a client sends back with an output item of Responses.
+func visitIDsOfItem(item value, visit func(id string)) {
+	ids := []value{item.get("id"), item.get("container_id")}
+	for part := range item.get("content").items() {
+		for citation := range part.get("annotations").items() {
+			ids = append(ids, citation.get("container_id"), citation.get("file_id"))
+		}
+	}
+
+	for _, id := range ids {
+		if id.startsWith('"') {
+			visit(id.text())
+		}
+	}
+}
+
+// itemNamedBy returns the ID that a field itself names, if it is of a kind that [visitIDsOfItem] passes on.
 func itemNamedBy(name string, field value) value {
 	switch {
-	case name == "approvalrequestid":
+	case name == "approvalrequestid", name == "containerid", name == "fileid":
 		return field.unlessEmpty()
 	case name == "input" && field.get("id").isPresent() && !isSelfContained(field):
 		return field.get("id")
@@ -58,8 +74,7 @@ func itemNamedBy(name string, field value) value {
 // isReference reports whether a field itself names a stored object.
 func isReference(name string, field value) bool {
 	switch name {
-	case "previousresponseid", "conversation", "conversationid", "cachedcontent",
-		"fileid", "vectorstoreid", "containerid", "skillid":
+	case "previousresponseid", "conversation", "conversationid", "cachedcontent", "vectorstoreid", "skillid":
 		return field.unlessEmpty().isPresent()
 	case "container":
 		return (field.startsWith('"') && field.text() != "auto") || field.get("id").isPresent()

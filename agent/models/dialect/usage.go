@@ -320,6 +320,14 @@ func (s *reader) countUsage() {
 	if r.API != Embeddings && lacksFinalCount {
 		s.Output = max(s.Output, s.pieces, s.textBytes/bytesPerToken)
 		s.Estimated = true
-		s.Uncounted = true
+		s.MayHideOutput = !s.showsAllOutput()
 	}
+}
+
+// showsAllOutput reports whether a stream is known to have no hidden reasoning. Only Chat does not announce that.
+func (s *reader) showsAllOutput() bool {
+	if s.request.API == Chat {
+		return s.stream && s.request.doc.withOwnFault().get("reasoning_effort").text() == "none"
+	}
+	return s.stream && !s.hasReasoned && (s.textBytes > 0 || len(s.calls) > 0)
 }

@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"fmt"
 	"net/http/httptest"
 	"reflect"
 	"strings"
@@ -65,5 +66,19 @@ func TestUsage_CountsUnreportedCosts(t *testing.T) {
 	got := relayText(t, Messages, `{"type":"message","content":[],"container":{"id":"c"},"usage":{"input_tokens":9}}`)
 	if !got.Extras.Unpriced {
 		t.Errorf("a container: got %+v, want a cost without a price", got.Extras)
+	}
+}
+
+func TestUsage_KnowsWhetherCutStreamHidesOutput(t *testing.T) {
+	const text = `{"type":"content_block_start","index":%d,"content_block":{"type":"text","text":"hi"}}`
+	const thinking = `{"type":"content_block_start","index":0,"content_block":{"type":"thinking","thinking":""}}`
+	for in, want := range map[string]bool{
+		sseStream(messageStart):                                 true,
+		sseStream(messageStart, thinking, fmt.Sprintf(text, 1)): true,
+		sseStream(messageStart, fmt.Sprintf(text, 0)):           false,
+	} {
+		if got := relayText(t, Messages, in).MayHideOutput; got != want {
+			t.Errorf("%q may hide output: %t, want %t", in, got, want)
+		}
 	}
 }

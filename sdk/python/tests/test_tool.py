@@ -209,13 +209,29 @@ def test_a_call_that_is_canceled_while_it_is_checked_is_recorded_as_failed(monke
     assert results() == [("get", "blocked")]
 
 
-@pytest.mark.parametrize("error", [TimeoutError, ConnectionResetError, KeyboardInterrupt, type("ReadTimeout", (Exception,), {})])
+def caused_by(cause):
+    error = RuntimeError("refund failed")
+    error.__cause__ = cause
+    return error
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        ConnectionResetError(),
+        KeyboardInterrupt(),
+        type("ChunkedEncodingError", (Exception,), {})(),
+        caused_by(TimeoutError()),
+        ExceptionGroup("tasks", [ValueError(), TimeoutError()]),
+        subprocess.CalledProcessError(-9, "pay"),
+    ],
+)
 def test_an_interrupted_call_has_no_result(error):
     @bizra.tool("reads")
     def fetch():
         raise error
 
-    with pytest.raises(error):
+    with pytest.raises(type(error)):
         fetch()
     assert [(record["tool"], record["decision"]) for record in recorded()] == [("fetch", "allow")]
     assert results() == []

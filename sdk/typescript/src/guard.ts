@@ -4,6 +4,7 @@ import { createHash, randomUUID } from "node:crypto";
 import { types } from "node:util";
 import { Child, type Answer } from "./child.js";
 import { encode } from "./encode.js";
+import { isInterruption } from "./interruption.js";
 
 /** Describes a tool's effects and argument kinds; see docs/reference/declarations.md. */
 export interface Declaration {
@@ -246,6 +247,7 @@ export class Call implements RunningCall {
   finish(outcome: { output: unknown } | { error: unknown }, interrupted = false): void {
     let member: string;
     try {
+      interrupted ||= "error" in outcome && isInterruption(outcome.error);
       member = "error" in outcome ? `"error":${encode(String(outcome.error) || "failed")}` : `"output":${encode(outcome.output, false)}`;
     } catch { // the tool has run, so its caller must get the outcome
       member = `"${Object.keys(outcome)[0]}":"[too large or unreadable]","unread":true`;

@@ -141,7 +141,7 @@ test("a generator keeps sent values, its result, its exception and its cleanup",
   await assert.rejects(async () => { for await (const _ of list({ fail: true })); }, /broken/);
   await assert.rejects(tool(async function* refund() { cleaned++; }, payment)({ amount: 900 }).next(), ApprovalRequired);
   assert.equal(cleaned, 3);
-  assert.deepEqual((await records()).filter((r) => r.tool === "listOrders").map((r) => r.result), ["done", "done", "failed"]);
+  assert.deepEqual((await records()).filter((r) => r.tool === "listOrders").map((r) => r.result), ["done", undefined, "failed"]);
 });
 
 test("arguments that are not JSON pass, and hide nothing from the guard", async () => {
@@ -276,8 +276,11 @@ test("a named session has its own approval", async () => {
 });
 
 test("only a tool's own error is a failure", async () => {
-  for (const error of [new Error("declined"), new DOMException("too late", "TimeoutError"), new TypeError("fetch failed")]) {
+  class StripeConnectionError extends Error {}
+  const wrapped = new Error("refund failed", { cause: new DOMException("too late", "TimeoutError") });
+  const killed = Object.assign(new Error("Command failed"), { killed: true });
+  for (const error of [new Error("declined"), wrapped, killed, new StripeConnectionError("lost"), new TypeError("fetch failed")]) {
     await assert.rejects(tool(() => Promise.reject(error), { name: "look", does: "reads" })({}), error);
   }
-  assert.deepEqual((await records()).map((call) => call.result === "failed"), [true, false, false]);
+  assert.deepEqual((await records()).map((call) => call.result === "failed"), [true, false, false, false, false]);
 });

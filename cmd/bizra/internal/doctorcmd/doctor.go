@@ -116,6 +116,7 @@ func (opts *doctorOptions) run(cmd *cobra.Command, dirs []string) error {
 			findings = append(findings, finding{string(dir), checkLog(cmd, dir)})
 		}
 		findings = append(findings, finding{string(dir), checkDelivery(cmd, dir)})
+		findings = append(findings, checkModels(dir)...)
 	}
 	return opts.printFindings(cmd, findings)
 }
@@ -236,6 +237,21 @@ func (opts *doctorOptions) checkDirs(cmd *cobra.Command, dirs []string) (finding
 		findings = append(findings, checkFileSystem(dir)...)
 	}
 	return append(findings, checkMode(dir)...), nil
+}
+
+// checkModels returns a finding if a mistake in models.yaml has stopped the gateway, and otherwise nothing.
+func checkModels(dir homedir.Dir) []finding {
+	home, err := settings.Open(string(dir))
+	if err != nil { // the other checks report that
+		return nil
+	}
+	if _, err = home.Models(); err == nil {
+		return nil
+	}
+
+	text := "the gateway is stopped: " + err.Error()
+	broken := wire.Finding{Code: "models-invalid", Severity: wire.SeverityWarning, Subject: "models", Text: text}
+	return []finding{{string(dir), broken}}
 }
 
 // checkMode returns a warning if the guard only observes, and otherwise nothing.

@@ -168,6 +168,10 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wir
 		if err := s.AddRecord(l); err != nil {
 			return err
 		}
+
+		updated := []wire.Call{*c}
+		l.UpdateRequests(cmd.Context(), updated)
+		*c = updated[0]
 	}
 
 	if region, err := opts.RegionOf(cmd, from); err == nil {

@@ -12,6 +12,7 @@ from typing import Literal
 
 from ._block import Block, Users, current_block, entered
 from ._guard import Child, Message, guard
+from ._interruption import is_interruption
 from ._plain import plain
 from ._threads import wrap_threads
 
@@ -394,7 +395,7 @@ class Call:
         try:
             yield self
         except BaseException as error:
-            self.interrupted = not isinstance(error, Exception) or isinstance(error, TimeoutError | ConnectionError)
+            self.interrupted = is_interruption(error)
             if not isinstance(error, GeneratorExit):  # a reader may stop early
                 self.error = self.error or f"{type(error).__name__}: {error}"  # a traceback would read source files
             raise

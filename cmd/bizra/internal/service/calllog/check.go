@@ -24,10 +24,10 @@ import (
 // Values of [wire.Call.Unchecked].
 const (
 	uncheckedNotInLog    = "only the index still has the call"
-	uncheckedNotInLedger = "the current ledger lacks the proof"
+	uncheckedNotInLedger = "the proof is in an earlier ledger, or missing"
 	uncheckedPruned      = "the region has pruned the proof"
 	uncheckedForbidden   = "reading the ledger requires a reader token in BIZRA_TOKEN"
-	uncheckedUnreachable = "the region has not responded in time"
+	uncheckedUnreachable = "the ledger could not be read; see `bizra status`"
 )
 
 const clockSkewMax = time.Hour // by which this machine may be ahead of its region
@@ -49,12 +49,17 @@ func (l *Log) Check(ctx context.Context, calls []wire.Call) {
 	defer region.Close()
 
 	ledger := &entryReader{region: region, token: l.ReaderToken, bundles: map[int64][][]byte{}}
-	for i := range calls {
-		if logged, isSubmitted := records[calls[i].ID]; isSubmitted {
-			l.compareWithEntry(ctx, ledger, &calls[i], logged)
+	l.UpdateRequests(ctx, calls)
+
+	// A search for a proof may use up the time, so it comes last.
+	for _, searches := range []bool{false, true} {
+		for i := range calls {
+			logged, isSubmitted := records[calls[i].ID]
+			if isSubmitted && searches == (logged != nil && len(logged.Proofs) == 0) {
+				l.compareWithEntry(ctx, ledger, &calls[i], logged)
+			}
 		}
 	}
-	l.updateRequests(ctx, calls)
 }
 
 // readSubmitted returns the log's records of the calls that should have a proof. One that the log lacks is nil.
@@ -123,9 +128,7 @@ func (l *Log) compareWithEntry(ctx context.Context, ledger *entryReader, call *w
 		break // the entry with the result is missing
 	}
 
-	if logged.Error == "" { // a call that logs an error may never have had a proof
-		call.Unchecked = uncheckedNotInLedger
-	}
+	call.Unchecked = uncheckedNotInLedger
 }
 
 // entryReader reads single entries of a region's ledger.
@@ -153,7 +156,7 @@ func (r *entryReader) candidates(ctx context.Context, logged *store.LogLine) ite
 				return
 			}
 		}
-		if len(logged.Proofs) > 0 || logged.Error != "" {
+		if len(logged.Proofs) > 0 {
 			return
 		}
 
@@ -196,8 +199,11 @@ func (r *entryReader) read(ctx context.Context, index int64) (_ *entry.Entry, un
 	return found, ""
 }
 
-// updateRequests asks the region about the open approval requests among some calls, until it fails to respond.
-func (l *Log) updateRequests(ctx context.Context, calls []wire.Call) {
+// UpdateRequests asks the region about the open approval requests among some calls, until it fails to respond.
+func (l *Log) UpdateRequests(ctx context.Context, calls []wire.Call) {
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout/2)
+	defer cancel()
+
 	requests := approval.NewManager(l.Home)
 	for i := range slices.Backward(calls) {
 		call := &calls[i]

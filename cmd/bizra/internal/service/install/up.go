@@ -124,7 +124,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 
 	steps := []func(context.Context) error{
 		run.createHomeDir, run.repairAndOpen, run.prepareRegion, run.startService, run.registerAgents,
-		run.upgradeConstitution,
+		run.upgradeConstitution, run.restoreMemories,
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -269,7 +269,8 @@ func (u *upRun) confirmNewLedger() (bool, error) {
 		return true, nil
 	}
 	u.User.Note("A ledger's first entry defines who can approve calls, and yours lists no one, " +
-		"so bizra will start a new ledger.\nThe old ledger is preserved, and its calls still appear in `bizra log`.")
+		"so bizra will start a new ledger.\nThe old ledger is preserved, and its calls still appear in `bizra log`. " +
+		"Your memories are copied.")
 	if u.Yes {
 		return true, nil
 	}
@@ -480,6 +481,9 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 	}
 	if joined != nil {
 		return again() // the records go to another region
+	}
+	if err := u.readMemories(ctx); err != nil {
+		return err
 	}
 	if err := u.manager.Stop(ctx); err != nil {
 		return err
