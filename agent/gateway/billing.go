@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"net/http"
 	"regexp"
 	"time"
@@ -50,15 +49,16 @@ func outliveClient(request context.Context) (context.Context, context.CancelFunc
 	return ctx, func() { release(); cancel() }
 }
 
-var contextIsFull = regexp.MustCompile(`(?i)context[ _](length|window|size)`)
+// These match the errors of backends.
+var (
+	contextIsFull  = regexp.MustCompile(`(?i)context[ _](length|window|size)`)
+	namesParameter = regexp.MustCompile(`"param":\s*"`)
+)
 
 // mayRefuseUsage reports whether the cause of a failure may be the field of [dialect.Request.WithUsage].
 func (f *failure) mayRefuseUsage() bool {
-	var reply struct{ Error struct{ Param any } }
-	_ = json.Unmarshal(f.body, &reply) // an error of another form names no cause
-
 	namesField := bytes.Contains(f.body, []byte("stream_options")) || bytes.Contains(f.body, []byte("include_usage"))
-	namesOther := reply.Error.Param != nil || contextIsFull.Match(f.body)
+	namesOther := namesParameter.Match(f.body) || contextIsFull.Match(f.body)
 	isBadRequest := f.status == http.StatusBadRequest || f.status == http.StatusUnprocessableEntity
 	return isBadRequest && (namesField || !namesOther)
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/test/kit/check"
@@ -27,8 +28,8 @@ func TestOwnItems_OnlyTheirTokenMaySendThemBack(t *testing.T) {
 func TestOwnItems_DropsOldestAndTornDigests(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "items")
 	oldest, latest := digestOfItem("oldest"), digestOfItem("latest")
-	stored := append(oldest[:], make([]byte, itemsKept*itemDigestBytes)...)
-	check.NoError(t, os.WriteFile(path, append(append(stored, latest[:]...), "torn"...), 0o600))
+	stored := slices.Concat(oldest[:], make([]byte, itemsKept*itemDigestBytes), latest[:], []byte("torn"))
+	check.NoError(t, os.WriteFile(path, stored, 0o600))
 
 	(&ownItems{path: path}).add("new")
 

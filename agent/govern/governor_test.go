@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -78,7 +79,8 @@ func FuzzHome(f *testing.F) {
 	key := h.NewAttempt(f, call).Pending.Key
 
 	f.Fuzz(func(t *testing.T, text string) {
-		check.NoError(t, governtest.WriteFile(h, settings.FilePolicy, text))
+		check.NoError(t, governtest.WriteFile(h, settings.FilePolicy, text), governtest.WriteFile(h, "unrecorded.json", text))
+		store.AddUnrecorded(h.Dir, "a", 1)
 		check.NoError(t, homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(text)))
 		governtest.TamperWithStore(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
 		for _, row := range []string{

@@ -75,10 +75,6 @@ func TestProjectName_DiffersForNewProjectAtOldPath(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, dir := newStore(t), filepath.Join(check.Must(filepath.EvalSymlinks(t.TempDir())), "work")
 			check.NoError(t, os.MkdirAll(filepath.Join(dir, inside), homefile.DirMode))
-			if claimMark(repositoryOf(dir)) == "" {
-				t.Skip("the file system has no extended attributes")
-			}
-
 			old := s.projectName(dir)
 			check.NoError(t, s.saveProjectDir(dir))
 			check.NoError(t, os.MkdirAll(filepath.Join(dir, ".git"), homefile.DirMode)) // as by `git init`

@@ -236,9 +236,8 @@ func (r *Registry) routeAlias(
 
 		switch {
 		case ok && IsFarther(t.Backend.Tier, farthest):
-			skipped = append(skipped, Skipped{
-				Reason: fmt.Sprintf("backend %s is less private, so it gets no prompt until that is corrected", backend),
-			})
+			reason := fmt.Sprintf("backend %s is less private, so it gets no prompt until that is corrected", backend)
+			skipped = append(skipped, Skipped{Reason: reason})
 		case ok:
 			earlier, _ := Reasons(skipped)
 			choice := fmt.Sprintf("choice %d of %d for alias %s", i+1, len(c.Aliases[name]), name)
@@ -250,7 +249,8 @@ func (r *Registry) routeAlias(
 				Down:   true,
 			})
 		case s.err != nil:
-			skipped = append(skipped, Skipped{Reason: fmt.Sprintf("backend %s has a wrong url or key: %v", backend, s.err)})
+			reason := fmt.Sprintf("backend %s has a wrong url or key: %v", backend, s.err)
+			skipped = append(skipped, Skipped{Reason: reason})
 		case model == "":
 			skipped = append(skipped, Skipped{
 				Reason: fmt.Sprintf("backend %s does not serve exactly one model, so the alias must specify one",

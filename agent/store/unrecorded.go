@@ -29,9 +29,11 @@ func reserveUnrecorded(dir string) {
 
 // Unrecorded returns how many calls have no record and no gap yet, by the name of their agent. dir is the home.
 func Unrecorded(dir string) map[string]int64 {
-	counts := map[string]int64{}
+	var counts map[string]int64
 	text, _ := os.ReadFile(filepath.Join(dir, fileUnrecorded)) //nolint:gosec // a file of the home
-	_ = json.Unmarshal(text, &counts)                          // a new file is blank
+	if json.Unmarshal(text, &counts) != nil || counts == nil { // a new file is blank
+		return map[string]int64{}
+	}
 	return counts
 }
 

@@ -157,7 +157,7 @@ func parseEntry(data []byte, needsOutcome, isOpen bool) (*Entry, error) {
 		envelope, rest = cutEnvelope(data)
 	}
 
-	v, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})
+	whole, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})
 	if err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
@@ -165,9 +165,9 @@ func parseEntry(data []byte, needsOutcome, isOpen bool) (*Entry, error) {
 	if isOpen {
 		read = pci.ReadOpenObject
 	}
-	o := read(v)
-	if ver := o.Int("v"); ver != entryVersion {
-		o.Failf("unsupported entry version %d (this binary supports version %d): "+
+	object := read(whole)
+	if ver := object.Int("v"); ver != entryVersion {
+		object.Failf("unsupported entry version %d (this binary supports version %d): "+
 			"a newer version of bizra may be able to read it",
 			ver, entryVersion)
 	}
@@ -175,38 +175,38 @@ func parseEntry(data []byte, needsOutcome, isOpen bool) (*Entry, error) {
 	isTransition := envelope != nil && envelope.Payload.Action == action.SessionTransition
 	withOutcome := needsOutcome || !isTransition
 	if !withOutcome {
-		o.Any("outcome") // keeps Done from rejecting the field as unknown
+		object.Any("outcome") // keeps Done from rejecting the field as unknown
 	}
 
-	e := Entry{Envelope: envelope}
+	parsed := Entry{Envelope: envelope}
 	var rawEnvelope []byte
-	o.Read(func(m *pci.Fields) { e.fields(m, &rawEnvelope, withOutcome) })
-	switch e.Kind {
+	object.Read(func(m *pci.Fields) { parsed.fields(m, &rawEnvelope, withOutcome) })
+	switch parsed.Kind {
 	case KindProof:
 	case KindGenesis, KindVersion, KindEpoch, KindDocument:
 		if envelope != nil || string(rawEnvelope) != jsonNull {
-			o.Failf("an entry of kind %s has no envelope", e.Kind)
+			object.Failf("an entry of kind %s has no envelope", parsed.Kind)
 		}
 	default:
-		o.Failf("unknown entry kind %q: a newer version of bizra may be able to read it", e.Kind)
+		object.Failf("unknown entry kind %q: a newer version of bizra may be able to read it", parsed.Kind)
 	}
 	if isOpen {
-		e.checkWritable(o, v)
+		parsed.checkWritable(object, whole)
 	}
-	if err := o.Done(); err != nil {
+	if err := object.Done(); err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
 
 	// cutEnvelope does not say why it failed. Decode the envelope separately to get a specific error.
-	if e.Kind == KindProof && envelope == nil {
-		if e.Envelope, err = pci.DecodeCanonical(rawEnvelope); err != nil {
+	if parsed.Kind == KindProof && envelope == nil {
+		if parsed.Envelope, err = pci.DecodeCanonical(rawEnvelope); err != nil {
 			return nil, fmt.Errorf("decode entry: envelope: %w", err)
 		}
 	}
-	if withOutcome && !isOpen && !bytes.Equal(e.AppendCanonical(make([]byte, 0, len(data))), data) {
+	if withOutcome && !isOpen && !bytes.Equal(parsed.AppendCanonical(make([]byte, 0, len(data))), data) {
 		return nil, fmt.Errorf("decode entry: not in canonical form")
 	}
-	return &e, nil
+	return &parsed, nil
 }
 
 // checkWritable fails if no region writes the entry, which was read from whole. A node finds that out when it encodes

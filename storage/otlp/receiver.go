@@ -45,7 +45,7 @@ type Receiver struct {
 	// These are the absolute paths of optional PEM files: the trusted roots, and the client's certificate and key.
 	Certificate       string `json:"certificate,omitempty"`
 	ClientCertificate string `json:"client_certificate,omitempty"`
-	ClientKey         string `json:"client_key,omitempty"`
+	ClientKeyFile     string `json:"client_key_file,omitempty"`
 }
 
 // Kinds of data, as in the standard environment variables.
@@ -81,7 +81,7 @@ func ReceiverOf(kind, address string, getenv func(string) string) Receiver {
 		Headers:           setting("HEADERS"),
 		Certificate:       file("CERTIFICATE"),
 		ClientCertificate: file("CLIENT_CERTIFICATE"),
-		ClientKey:         file("CLIENT_KEY"),
+		ClientKeyFile:     file("CLIENT_KEY"),
 	}
 }
 
@@ -96,8 +96,8 @@ func (r Receiver) loadTLS() (*tls.Config, error) {
 		}
 	}
 
-	if r.ClientCertificate != "" || r.ClientKey != "" {
-		pair, err := tls.LoadX509KeyPair(r.ClientCertificate, r.ClientKey)
+	if r.ClientCertificate != "" || r.ClientKeyFile != "" {
+		pair, err := tls.LoadX509KeyPair(r.ClientCertificate, r.ClientKeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and _CLIENT_KEY: %w", err)
 		}

@@ -72,11 +72,12 @@ func TestParseEvent_ReadsResult(t *testing.T) {
 		check.NoError(t, err)
 
 		got := "done"
-		if e.Interrupted {
+		switch {
+		case e.Interrupted:
 			got = "not reported"
-		} else if e.Failed {
+		case e.Failed:
 			got = "failed"
-		} else if e.Uncertain {
+		case e.Uncertain:
 			got = "returned"
 		}
 		if got != c.want {

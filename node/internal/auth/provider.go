@@ -288,21 +288,21 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 		}
 	}
 
-	s := session{Identity: Identity{Name: subject}}
+	opened := session{Identity: Identity{Name: subject}}
 	for _, claim := range []string{"preferred_username", "email"} {
 		if name, ok := claims[claim].(string); ok && name != "" {
-			s.Name = name
+			opened.Name = name
 		}
 	}
 
 	rules := *p.rules.Load()
 	for _, r := range rules {
-		if r.Role > s.Role && hasClaim(claims, r.Claim, r.Value) {
-			s.Role = r.Role
-			s.Rules = []Rule{r}
+		if r.Role > opened.Role && hasClaim(claims, r.Claim, r.Value) {
+			opened.Role = r.Role
+			opened.Rules = []Rule{r}
 		}
 		if omitted, _ := claims["_claim_names"].(map[string]any); omitted[r.Claim] != nil {
-			s.omittedClaim = r.Claim
+			opened.omittedClaim = r.Claim
 		}
 	}
 
@@ -310,11 +310,11 @@ func (p *provider) sessionOf(subject string, claims map[string]any) session {
 	reading := slices.IndexFunc(rules, func(r Rule) bool {
 		return r.Role == Reader && hasClaim(claims, r.Claim, r.Value)
 	})
-	if s.Role == Approver && reading >= 0 {
-		s.AlsoReads = true
-		s.Rules = append(s.Rules, rules[reading])
+	if opened.Role == Approver && reading >= 0 {
+		opened.AlsoReads = true
+		opened.Rules = append(opened.Rules, rules[reading])
 	}
-	return s
+	return opened
 }
 
 // addUserInfo adds the claims of the user info to those of a token. The token's word that an address is verified does

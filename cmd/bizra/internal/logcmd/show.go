@@ -151,7 +151,7 @@ func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.C
 }
 
 func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wire.Call) error {
-	s := &shownCall{
+	shown := &shownCall{
 		Details: calllog.Details{Call: c, AttestedBy: []string{}},
 		cmd:     cmd,
 		node:    opts.FlagText(),
@@ -159,13 +159,13 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wir
 		width:   terminal.Width(cmd.OutOrStdout()),
 	}
 	if l, ok := from.(*calllog.Log); ok {
-		// The suggested commands need --node if they would otherwise not reach the ledger of this machine's calls.
+		// The suggested commands need --node if they would otherwise not reach the ledger of this machine'shown calls.
 		usual, err := opts.Targets()
 		reachesLedger := err == nil && slices.Contains(l.Home.Nodes(), usual[0])
 		if !reachesLedger && !opts.WantsRegion() {
-			s.node = " --node " + format.Shell(strings.Join(l.Home.Nodes(), ","))
+			shown.node = " --node " + format.Shell(strings.Join(l.Home.Nodes(), ","))
 		}
-		if err := s.AddRecord(l); err != nil {
+		if err := shown.AddRecord(l); err != nil {
 			return err
 		}
 
@@ -176,9 +176,9 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wir
 
 	if region, err := opts.RegionOf(cmd, from); err == nil {
 		defer region.Close()
-		s.AddAttestation(cmd.Context(), region)
+		shown.AddAttestation(cmd.Context(), region)
 	}
-	return cli.Show(cmd, s, s.writeTo)
+	return cli.Show(cmd, shown, shown.writeTo)
 }
 
 // shownCall is the output of `bizra log show`.

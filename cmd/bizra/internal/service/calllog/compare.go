@@ -35,7 +35,7 @@ func (l *Log) Compare(ctx context.Context) (same int, differ []record.Difference
 
 // openLedger returns a reader of a region's ledger, and its range of entries. It trusts the root that the node reports:
 // `bizra ledger audit` checks the ledger itself.
-func openLedger(ctx context.Context, c *client.Client, token string) (tiles *audit.Tiles, first, size int64, err error) {
+func openLedger(ctx context.Context, c *client.Client, token string) (_ *audit.Tiles, first, size int64, err error) {
 	s, err := c.Status(ctx)
 	if err != nil {
 		return nil, 0, 0, err
