@@ -71,15 +71,20 @@ func TestWorkstation_LogHasCurrentStateOfApproval(t *testing.T) {
 	expectState("approved")
 
 	operateAt(r, voter, "access", "revoke", "ada.approver", "--yes")
-	expectState("pending")
+	expectState("waiting")
 	if shown := u.mustRun("log", "show", "1"); !strings.Contains(shown, "pending") {
 		t.Errorf("bizra log show prints\n%swant a pending request", shown)
 	}
-	expectState("pending", "--node", voter.Ready.HTTP)
+	expectState("waiting", "--node", voter.Ready.HTTP)
 
+	if u.isAllowed("git reset --hard HEAD~1") {
+		t.Fatal("the second call ran without an approval")
+	}
 	u.mustRun("hook", "flush")
 	u.runWithPassphrase("up", "--no-team", "--yes")
-	expectState("withdrawn")
+	if out := u.mustRun("log", "--json"); strings.Count(out, `"request_state":"withdrawn"`) != 2 {
+		t.Errorf("after leaving the team, bizra log prints\n%swant two withdrawn requests", out)
+	}
 	expectState("withdrawn", "--node", voter.Ready.HTTP)
 }
 
