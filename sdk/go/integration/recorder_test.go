@@ -123,16 +123,16 @@ func TestRecorder_RecordsResultOfEachAction(t *testing.T) {
 			func(ctx context.Context) error { cancel(); return context.Cause(ctx) }, context.Canceled,
 		},
 	} {
-		if c.want == nil {
+		with := t.Context()
+		switch {
+		case c.want == nil:
 			want = append(want, "done")
-		} else {
+		case errors.Is(c.want, context.Canceled):
+			with, want = ctx, append(want, "") // the tool may have completed its work
+		default:
 			want = append(want, "failed")
 		}
 
-		with := t.Context()
-		if errors.Is(c.want, context.Canceled) {
-			with = ctx
-		}
 		receipt, err := s.Do(with, bashAction("make"), c.run)
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: Do returned %v, want %v", name, err, c.want)
