@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -183,11 +184,19 @@ type InspectedRecord struct {
 	Entry  int64
 	Sum    [sha256.Size]byte
 	Intact bool
+	Zeroed bool // as by an erasure
 }
 
 // InspectBackup calls visit for each record of a backup that no erasure covers, except those behind a damaged header.
 // It returns an error for each file that is missing, is damaged, or has an erased text. It changes nothing.
 func InspectBackup(dir string, erasures []entry.Erasure, visit func(InspectedRecord)) (faults []error) {
+	return InspectBackupRange(dir, 0, math.MaxInt64, erasures, visit)
+}
+
+// InspectBackupRange is [InspectBackup] for the ledger entries from first up to end, and the files that have them.
+func InspectBackupRange(
+	dir string, first, end int64, erasures []entry.Erasure, visit func(InspectedRecord),
+) (faults []error) {
 	store, _, err := loadBackup(dir)
 	if err != nil {
 		return []error{err}
@@ -198,15 +207,24 @@ func InspectBackup(dir string, erasures []entry.Erasure, visit func(InspectedRec
 
 	store.Forbid(erasures)
 	inspect := func(offset int64, rec *parsedRecord) (isDamaged bool) {
-		if !store.isErased(rec) {
-			visit(InspectedRecord{Entry: rec.entry, Sum: rec.digest, Intact: rec.isIntact()})
+		if rec.entry < first || rec.entry >= end {
+			return false
 		}
-		return store.isWrong(offset, rec)
+		if store.isErased(rec) {
+			return store.isWrong(offset, rec)
+		}
+
+		isIntact := rec.isIntact()
+		visit(InspectedRecord{Entry: rec.entry, Sum: rec.digest, Intact: isIntact, Zeroed: !isIntact && rec.isZeroed()})
+		return !isIntact
 	}
 
 	for _, seg := range store.segments {
 		if !seg.finalized {
 			continue // a run is writing it, or was interrupted
+		}
+		if seg.first <= seg.last && (seg.last < first || seg.first >= end) {
+			continue
 		}
 		if err := store.scanSegment(seg, inspect); err != nil {
 			faults = append(faults, err)

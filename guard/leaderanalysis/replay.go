@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -64,7 +65,7 @@ func (e *Engine) Replay(
 
 	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {
-	case factsOf(repeated) == factsOf(recorded):
+	case reflect.DeepEqual(repeated, recorded), factsOf(repeated) == factsOf(recorded): // the first is faster
 		return Confirmed, nil
 	case isOtherPolicy && factsOf(repeated) == factsOf(commonPart(recorded, repeated)):
 		return OtherRules, nil // a region's own rules can only add conditions and amounts

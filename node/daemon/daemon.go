@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/internal/collector"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
@@ -98,7 +99,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 		return nil, errors.Join(err, daemon.stopProfile())
 	}
 
-	daemon.stopTuning = tuneCollector()
+	daemon.stopTuning = collector.Tune()
 	daemon.stopWaiting = logWhenReady(ctx, daemon.Node, cfg.Log)
 	return daemon, nil
 }

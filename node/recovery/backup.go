@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"runtime"
 	"slices"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
@@ -77,6 +78,10 @@ func Audit(
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
 
+	if cfg.Progress == nil {
+		cfg.Progress = func(int64, int64) {}
+	}
+
 	st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return report, nil, fmt.Errorf("open audit directory: %w", err)
@@ -91,6 +96,7 @@ func Audit(
 	}
 	if err == nil {
 		cfg.Store = st
+		cfg.Workers = runtime.GOMAXPROCS(0)
 		report, err = audit.Run(ctx, cfg)
 	}
 
@@ -101,12 +107,15 @@ func Audit(
 
 	// The replay ends at the first damaged attachment file, but the check names them all.
 	if err == nil || errors.Is(err, attachmentstore.ErrDamaged) {
-		contents, checkErr := from.Check(ctx)
+		contents, checkErr := from.Check(ctx, cfg.Progress)
 		if checkErr != nil {
 			return report, nil, checkErr
 		}
 		report.MissingInputs = contents.Inputs // also of the entries that earlier audits have replayed
-		return report, contents, cmp.Or(contents.Err(), err)
+		if err = cmp.Or(contents.Err(), err); err == nil {
+			err = from.CheckEntries(ctx, report.Resumed)
+		}
+		return report, contents, err
 	}
 
 	if isDamage(err) {

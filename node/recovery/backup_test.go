@@ -1,6 +1,9 @@
 package recovery
 
 import (
+	"bytes"
+	"compress/gzip"
+	"io"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -94,5 +97,26 @@ func truncateSnapshots(t *testing.T, dir *snapshot.Dir) {
 	for _, info := range check.Must(dir.List()) {
 		file := check.Must(dir.Open(info.Size))
 		check.NoError(t, file.Close(), os.Truncate(file.Name(), 2000))
+	}
+}
+
+// The second audit replays none of the entries.
+func TestAudit_ResumedFindsChangedEntry(t *testing.T) {
+	check.E2E(t)
+
+	_, archive := newPrunedVoter(t)
+	progressDir := t.TempDir()
+	_, _, err := Audit(t.Context(), progressDir, audit.Config{Source: archive})
+	check.NoError(t, err)
+
+	path := filepath.Join(string(archive), "tile", "entries", "000")
+	tile := check.Must(io.ReadAll(check.Must(gzip.NewReader(bytes.NewReader(check.Must(os.ReadFile(path)))))))
+	at := bytes.LastIndex(tile, []byte(`"agent_id":"`)) + len(`"agent_id":"`)
+	tile[at]++
+	check.NoError(t, os.WriteFile(path, backup.Compress(tile), 0o600))
+
+	_, _, err = Audit(t.Context(), progressDir, audit.Config{Source: archive})
+	if !isDamage(err) {
+		t.Errorf("got %v, want that the backup is damaged", err)
 	}
 }

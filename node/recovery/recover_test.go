@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/damage"
 )
 
 func runRecovery(ctx context.Context, cfg Config) (*Report, error) {
@@ -269,4 +270,22 @@ func TestOpen_WarnsOfLostDocumentAndDamagedCertificate(t *testing.T) {
 	if report := recovery.Report; report.LostDocument != 2 || report.Intact || !strings.Contains(notes, datadir.FileLost+" is damaged") {
 		t.Errorf("the report is %+v, with the notes %q; want both warnings", report, notes)
 	}
+}
+
+// The replay of a backup has verified another copy than the one that the recovery installs.
+func TestRecovery_VerifiesCopyThatItInstalls(t *testing.T) {
+	check.E2E(t)
+
+	voter, archive := newPrunedVoter(t)
+	cfg := Config{DataDir: t.TempDir(), Backup: archive, Trusted: voter.Document, Operator: voter.Operator}
+	recovery := check.Must(Open(t.Context(), cfg))
+	defer recovery.Close()
+
+	series := check.Must(filepath.Glob(filepath.Join(cfg.DataDir, "snapshots", "incoming-recovery", "series-*-values.*")))
+	if len(series) == 0 {
+		t.Fatal("the working copy has no series")
+	}
+	damage.Flip(series[0], 100, 0).ApplyTo(t, series[0])
+
+	wantError(t, "the recovery of a damaged copy", recovery.Commit(t.Context()), "store is damaged")
 }

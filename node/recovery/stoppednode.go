@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -182,17 +183,25 @@ func (n *stoppedNode) findAbsentInputs(ctx context.Context) (*audit.Inputs, erro
 
 	var inputs audit.Inputs
 	stored := audit.NewAttachments(n, "")
-	for index := first; index < size; index++ {
-		e, err := n.view.Entry(index)
+	var err error
+	note := func(text []byte) error {
+		e, err := entry.ParseBrief(text)
 		if err := errors.Join(err, context.Cause(ctx)); err != nil {
-			return nil, err
+			return err
 		}
 
 		attached, err := stored.Of(ctx, e)
-		if err != nil {
-			return nil, err
-		}
 		inputs.Add(e, attached)
+		return err
+	}
+	readErr := n.view.Ledger().VisitEntries(first, size, func(text []byte) bool {
+		if audit.MayAffectInputs(text) {
+			err = note(text)
+		}
+		return err == nil
+	})
+	if err := errors.Join(err, readErr); err != nil {
+		return nil, err
 	}
 	return &inputs, nil
 }

@@ -147,6 +147,12 @@ func (a *Attachment) Sum() [sha256.Size]byte {
 	return sha256.Sum256(salted)
 }
 
+// Remember is [Attachment.Sum], and spares later calls of that from hashing the text again.
+func (a *Attachment) Remember() [sha256.Size]byte {
+	a.hashed = &hashedText{a.Salt, a.Text, a.Sum()}
+	return a.hashed.sum
+}
+
 // Digest returns what a proof contains in place of the attachment: its salted hash, its length and its entropy. It
 // returns a [*pci.Reject] if the text is empty or too long.
 func (a *Attachment) Digest() (Digest, error) {

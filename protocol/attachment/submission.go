@@ -138,7 +138,7 @@ func Open(submission []byte) (*pci.Envelope, []Attachment, error) {
 	e, attachments, err := decodeParts(submission)
 	for i := range attachments {
 		attached := &attachments[i]
-		attached.hashed = &hashedText{salt: attached.Salt, text: attached.Text, sum: attached.Sum()}
+		attached.Remember()
 	}
 
 	if err == nil {

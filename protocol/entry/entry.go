@@ -131,6 +131,33 @@ func ParseOpen(data []byte) (*Entry, error) { return parseEntry(data, true, true
 // state machine recomputes the whole entry and compares it with data byte for byte.
 func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false, false) }
 
+// ParseBrief is for a reader that matches attachments with an entry whose hash is verified. It takes less than half the
+// time of [Parse]. Of a proof, it reads only the index, the envelope, and the outcome's code, session and verdict.
+func ParseBrief(data []byte) (*Entry, error) {
+	envelope, rest := cutEnvelope(data)
+	v, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})
+	if envelope == nil || err != nil || !bytes.HasSuffix(data, []byte(versionSuffix)) {
+		return Parse(data)
+	}
+
+	e := &Entry{Kind: KindProof, Envelope: envelope}
+	e.Index, _ = v.At("index").Int64()
+	for _, field := range v.At("outcome").AppendFields(make([]pci.Field, 0, 24)) {
+		switch field.Name {
+		case "code":
+			code, _ := field.Value.Int64()
+			e.Outcome.Code = pci.Code(code) //nolint:gosec // the state machine has written it
+		case "session":
+			e.Outcome.Session = field.Value.String()
+		case "verdict":
+			e.Outcome.Verdict = outcome.Verdict(field.Value.String())
+		}
+	}
+	return e, nil
+}
+
+var versionSuffix = fmt.Sprintf(`"v":%d}`, entryVersion)
+
 // cutEnvelope decodes the signed envelope in an entry's JSON, and returns the rest of the entry with null in the
 // envelope's place. That avoids parsing the envelope twice. If there is no valid envelope, it returns nil and the whole
 // entry.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/hex"
@@ -32,9 +33,11 @@ const (
 	// pendingName is a file with the error that made a run salvage a file. The manifest may no longer show that
 	// loss, so this file does, until a repair has copied or reported what is missing.
 	pendingName = "repair-pending"
-	// Each run reads the attachments of this period before the last run again, because the voter that served them may
+	// A run may read the attachments of this period before the last run again, because the voter that served them may
 	// have lagged behind the one that served the entries.
 	rereadPeriod = 5 * time.Minute
+	// healedEntries are the latest entries whose attachments a run reads back, and copies again if they are damaged.
+	healedEntries = 64 * torchwood.TileWidth
 )
 
 // AttachmentDir is the directory with the attachments of entries.
@@ -103,6 +106,7 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, store.Close()) }()
 
 	store.Forbid(erasures)
+	r.storedTo = store.LastEntry()
 
 	if r.was == nil {
 		if err := store.RenewManifest(); err != nil {
@@ -122,6 +126,7 @@ func (r *run) copyAttachments(ctx context.Context) (err error) {
 	}
 
 	for next := from; next < r.now.Size && !r.report.NoAttachments; {
+		r.Progress(next, r.now.Size)
 		page, err := r.readAttachments(ctx, next)
 		if err != nil {
 			return err
@@ -256,19 +261,28 @@ func (r *run) countMissingInputs(ctx context.Context, store *attachmentstore.Sto
 
 	var inputs audit.Inputs
 	copied := audit.NewAttachments(r.Dir, "")
-	err := r.Dir.eachEntry(ctx, ledger.TileStart(from), r.now.Size, func(index int64, text []byte) error {
-		if index < from || !audit.MayAffectInputs(text) {
+	note := func(index int64, text []byte) error {
+		notes := r.notes[index/torchwood.TileWidth]
+		hasInput := notes != nil && !notes.mayLackInput[index%torchwood.TileWidth]
+		if index < from || hasInput || !audit.MayAffectInputs(text) {
 			return nil
 		}
 
-		e, err := audit.ParseEntry(text)
+		e, err := audit.ParseBrief(text)
 		if err != nil {
 			return err
 		}
 		attached, err := copied.Of(ctx, e)
 		inputs.Add(e, attached)
 		return err
-	})
+	}
+
+	var err error
+	for first := ledger.TileStart(from); first < r.now.Size && err == nil; first += torchwood.TileWidth {
+		if notes := r.notes[first/torchwood.TileWidth]; notes == nil || slices.Contains(notes.mayLackInput[:], true) {
+			err = r.Dir.eachEntry(ctx, first, min(first+torchwood.TileWidth, r.now.Size), note)
+		}
+	}
 	if errors.Is(err, attachmentstore.ErrDamaged) {
 		// The entries are intact, so complete the run. The next one must not skip these inputs.
 		r.report.Damage = cmp.Or(r.report.Damage, err.Error())
@@ -374,8 +388,17 @@ func (r *run) firstEntryToCopy() (int64, error) {
 		return r.start.First, nil
 	}
 
-	latest := min(r.was.Size-1, r.firstIncompleteEntry())
+	// A voter that lags omits the latest attachments, and no earlier ones. So the backup has all before its last one.
+	var copiedTo int64
+	if store, err := attachmentstore.ReadBackup(r.Dir.AttachmentDir()); err == nil {
+		copiedTo = store.LastEntry()
+	}
+
+	latest := min(r.was.Size-1, r.firstIncompleteEntry(), r.firstRecentDamage())
 	for from := ledger.TileStart(latest); from > r.start.First; from -= torchwood.TileWidth {
+		if from <= copiedTo {
+			return from, nil
+		}
 		if e, err := r.readEntry(from); err != nil || e.TimeMillis < r.was.TimeMillis-rereadPeriod.Milliseconds() {
 			return from, err
 		}
@@ -383,12 +406,43 @@ func (r *run) firstEntryToCopy() (int64, error) {
 	return r.start.First, nil
 }
 
+// firstRecentDamage returns the first of the latest [healedEntries] entries of the last run whose attachment is damaged
+// in the backup, or else the entry after them. An audit finds older damage.
+func (r *run) firstRecentDamage() int64 {
+	damaged := map[attachmentKey]bool{}
+	hasBadText := false
+	visit := func(found attachmentstore.InspectedRecord) {
+		hasBadText = hasBadText || !found.Intact
+		if key := (attachmentKey{found.Entry, found.Sum}); found.Intact { // an earlier run may have healed it
+			delete(damaged, key)
+		} else if !found.Zeroed {
+			damaged[key] = true
+		}
+	}
+
+	from := max(r.was.Size-healedEntries, r.start.First)
+	faults := attachmentstore.InspectBackupRange(r.Dir.AttachmentDir(), from, r.was.Size, nil, visit)
+	if hasBadHeader := len(faults) > 0 && !hasBadText; hasBadHeader {
+		return from
+	}
+
+	first := r.was.Size
+	for key := range damaged {
+		first = min(first, key.entry)
+	}
+	return first
+}
+
 func (r *run) readEntry(index int64) (*entry.Entry, error) {
+	return r.readEntryWith(audit.ParseEntry, index)
+}
+
+func (r *run) readEntryWith(parse func([]byte) (*entry.Entry, error), index int64) (*entry.Entry, error) {
 	_, entries, err := r.readEntries(index / torchwood.TileWidth)
 	if err != nil {
 		return nil, err
 	}
-	return audit.ParseEntry(entries[index%torchwood.TileWidth])
+	return parse(entries[index%torchwood.TileWidth])
 }
 
 // listErasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory,
@@ -427,6 +481,10 @@ func (r *run) erasuresWithBase(ctx context.Context) ([]entry.Erasure, error) {
 // readErasures adds the entries from an index on to found.
 func (r *run) readErasures(found erasureSet, from int64) (erasureSet, error) {
 	for number := from / torchwood.TileWidth; number*torchwood.TileWidth < r.now.Size; number++ {
+		if notes := r.notes[number]; notes != nil && !notes.mayErase {
+			continue
+		}
+
 		_, entries, err := r.readEntries(number)
 		if err != nil {
 			return found, err
@@ -449,17 +507,32 @@ func (r *run) readErasures(found erasureSet, from int64) (erasureSet, error) {
 }
 
 // appendAttachment checks an attachment against its entry, and appends its record to a block.
-func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) ([]byte, error) {
-	e, err := r.readEntry(listed.Index)
-	if err != nil {
-		return nil, err
+func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) (_ []byte, err error) {
+	// An entry has several attachments.
+	if r.lastEntry == nil || r.lastEntry.Index != listed.Index {
+		if r.lastEntry, err = r.readEntryWith(audit.ParseBrief, listed.Index); err != nil {
+			return nil, err
+		}
+		r.lastInput = nil
+		if r.lastEntry.Envelope != nil {
+			if input, isAttached := attachment.ParseDigest(r.lastEntry.Envelope.Payload.Data.At("input")); isAttached {
+				r.lastInput = input.SHA256[:]
+			}
+		}
 	}
 
 	attached := attachment.Attachment{Text: listed.Text}
 	if !pci.DecodeHex(attached.Salt[:], listed.Salt) {
 		return nil, invalidf("the node returned a malformed salt for an attachment of entry %d", listed.Index)
 	}
-	return appendRecord(block, e, &attached)
+
+	// The files of an interrupted run may be damaged, so their inputs are read back.
+	sum := attached.Remember()
+	isSupplied := listed.Index > r.storedTo && (r.lastInput == nil || bytes.Equal(sum[:], r.lastInput))
+	if notes := r.notes[listed.Index/torchwood.TileWidth]; notes != nil && isSupplied {
+		notes.mayLackInput[listed.Index%torchwood.TileWidth] = false
+	}
+	return appendRecord(block, r.lastEntry, &attached)
 }
 
 // appendRecord appends the record of an attachment to a block, if its entry has signed it.

@@ -36,20 +36,28 @@ var errAttachmentsDamaged = &wire.Problem{Type: wire.TypeAttachmentsDamaged, Det
 // newCallSource returns a voter whose ledger has one call with an input, in its first tile.
 func newCallSource(t *testing.T) *voterSource {
 	t.Helper()
-	const input = `{"order":"A-1"}`
-	r := testregion.NewShortHistory(t, "a")
-	agent, opened := r.Session("shop", "s1")
+	s := &voterSource{}
+	s.region = testregion.NewShortHistory(t, "a")
+	s.addCall(t, "shop", `{"order":"A-1"}`)
+	return s
+}
+
+// addCall certifies a call of a new agent.
+func (s *voterSource) addCall(t *testing.T, agentID, input string) {
+	t.Helper()
+	r := s.region
+	agent, opened := r.Session(agentID, agentID)
 	digest := check.Must((&attachment.Attachment{Text: input}).Digest())
-	call := agent.Sign(action.SessionTransition, fsmtest.Transition("s1", "computing", "input", digest.Fields()), opened.Head)
+	call := agent.Sign(action.SessionTransition, fsmtest.Transition(agentID, "computing", "input", digest.Fields()), opened.Head)
 	analysis := &outcome.Analysis{Guard: "test", Policy: r.Machine.Policy().ID}
 	receipt := r.Apply(fsm.EncodeProofs(r.Now, [][]byte{call.Canonical()}, analysis)).Receipts[0]
 	if !receipt.HasEntry {
 		t.Fatalf("the call was not recorded: %s", receipt.Message())
 	}
-	return &voterSource{
-		snapshotSource: newSnapshotSource(t, r, true),
-		attachments:    []wire.EntryAttachment{{Index: receipt.Index, Salt: strings.Repeat("00", attachment.SaltBytes), Text: input}},
-	}
+
+	s.snapshotSource = newSnapshotSource(t, r, true)
+	salt := strings.Repeat("00", attachment.SaltBytes)
+	s.attachments = append(s.attachments, wire.EntryAttachment{Index: receipt.Index, Salt: salt, Text: input})
 }
 
 // runReport returns what a run that must not fail says about the backup's completeness.

@@ -1,11 +1,13 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"time"
@@ -62,8 +64,10 @@ func (c *Contents) Err() error {
 //
 // A concurrent run that erases an attachment looks like damage. Check therefore confirms a finding while it holds the
 // backup's lock, if it may take that. It never creates the lock's file, which must belong to the backup's owner.
-func (d Dir) Check(ctx context.Context) (*Contents, error) {
-	contents, err := d.checkFiles(ctx)
+//
+// progress is called with the entries that are done, and their total.
+func (d Dir) Check(ctx context.Context, progress func(done, total int64)) (*Contents, error) {
+	contents, err := d.checkFiles(ctx, progress)
 	if _, statErr := os.Stat(d.path(lockName)); err != nil || statErr != nil || contents.Err() == nil {
 		return contents, err
 	}
@@ -71,7 +75,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	for {
 		lock, err := d.lock()
 		if err == nil {
-			contents, err = d.checkFiles(ctx)
+			contents, err = d.checkFiles(ctx, progress)
 			return contents, errors.Join(err, lock.Close())
 		}
 		if !errors.Is(err, ErrBusy) {
@@ -83,7 +87,19 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	}
 }
 
-func (d Dir) checkFiles(ctx context.Context) (*Contents, error) {
+// CheckEntries compares the entries before end with the certificate. An audit that resumes there does not read them.
+func (d Dir) CheckEntries(ctx context.Context, end int64) error {
+	latest, err1 := d.latestCheckpoint(ctx)
+	start, err2 := d.Start()
+	if err := cmp.Or(err1, err2); err != nil {
+		return err
+	}
+
+	_, err := d.coversEntries(ctx, latest, start.First, end)
+	return cmp.Or(err, context.Cause(ctx))
+}
+
+func (d Dir) checkFiles(ctx context.Context, progress func(done, total int64)) (*Contents, error) {
 	latest, err := d.latestCheckpoint(ctx)
 	if err != nil {
 		return nil, err
@@ -113,19 +129,11 @@ func (d Dir) checkFiles(ctx context.Context) (*Contents, error) {
 		contents.Faults = append(contents.Faults, err.Error())
 	}
 
-	signed := map[attachmentKey]bool{}
-	var inputs audit.Inputs
-	note := func(e *entry.Entry) {
-		erased.add(e)
-		inputs.Add(e, nil)
-		if e.Envelope != nil {
-			for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
-				signed[attachmentKey{e.Index, digest.SHA256}] = true
-			}
-		}
-	}
+	// The erasures come first, because they cover earlier entries.
+	kept := &signedAttachments{digests: map[attachmentKey]bool{}}
 	err = d.eachKeptEntry(ctx, start.First, func(e *entry.Entry) error {
-		note(e)
+		erased.add(e)
+		kept.add(e)
 		return nil
 	})
 	if err != nil {
@@ -133,25 +141,72 @@ func (d Dir) checkFiles(ctx context.Context) (*Contents, error) {
 	}
 
 	err = d.eachEntry(ctx, start.First, latest.Size, func(index int64, text []byte) error {
+		if index%checkedEntries == 0 {
+			progress(index, latest.Size)
+		}
+
 		// Parsing is slow, so entries that cannot matter here are skipped by their bytes.
-		if !mayNameDocument(index, text) && !mayErase(text) && !audit.MayAffectInputs(text) {
+		if !mayNameDocument(index, text) && !mayErase(text) {
 			return nil
 		}
 
 		e, err := audit.ParseEntry(text)
-		if err != nil {
-			return err
+		if err == nil {
+			d.checkActivated(contents, e)
+			erased.add(e)
 		}
-		d.checkActivated(contents, e)
-		note(e)
-		return nil
+		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	d.checkAttachments(contents, latest.Size, signed, &inputs, erased.list)
-	return contents, nil
+	// The first part includes the kept entries, and the last one the files of an interrupted run.
+	signed, first := kept, int64(0)
+	for from := start.First; ; from += checkedEntries {
+		progress(from, latest.Size)
+		end := min(from+checkedEntries, latest.Size)
+		if err := d.eachEntry(ctx, from, end, signed.addText); err != nil {
+			return nil, err
+		}
+		if end == latest.Size {
+			d.checkAttachments(contents, first, math.MaxInt64, latest.Size, signed, erased.list)
+			return contents, nil
+		}
+
+		d.checkAttachments(contents, first, end, latest.Size, signed, erased.list)
+		signed, first = &signedAttachments{digests: map[attachmentKey]bool{}}, end
+	}
+}
+
+// checkedEntries is the number of entries whose attachments are compared at a time. It bounds the memory.
+const checkedEntries = 128 * torchwood.TileWidth
+
+// signedAttachments has the attachments that some entries name.
+type signedAttachments struct {
+	digests map[attachmentKey]bool
+	inputs  audit.Inputs
+}
+
+func (s *signedAttachments) add(e *entry.Entry) {
+	s.inputs.Add(e, nil)
+	if e.Envelope != nil {
+		for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
+			s.digests[attachmentKey{e.Index, digest.SHA256}] = true
+		}
+	}
+}
+
+func (s *signedAttachments) addText(_ int64, text []byte) error {
+	if !audit.MayAffectInputs(text) {
+		return nil
+	}
+
+	e, err := audit.ParseBrief(text)
+	if err == nil {
+		s.add(e)
+	}
+	return err
 }
 
 // checkSnapshots verifies the state in each snapshot. One that cannot be verified is a fault too.
@@ -211,33 +266,35 @@ type attachmentKey struct {
 	sum   [sha256.Size]byte
 }
 
-// checkAttachments adds to contents how many attachments of the first size entries are present, damaged and missing. An
-// attachment that no proof has signed counts as damaged.
+// checkAttachments adds to contents how many attachments of the entries from first up to end are present, damaged and
+// missing. The backup has size entries. An attachment that no proof has signed counts as damaged.
 func (d Dir) checkAttachments(
-	contents *Contents, size int64, signed map[attachmentKey]bool, inputs *audit.Inputs, erasures []entry.Erasure,
+	contents *Contents, first, end, size int64, signed *signedAttachments, erasures []entry.Erasure,
 ) {
 	marker := new(attachment.LossMarker()).Sum()
 	markers := map[attachmentKey]bool{}
 
 	// One intact copy is enough.
 	intact := map[attachmentKey]bool{}
-	faults := attachmentstore.InspectBackup(d.AttachmentDir(), erasures, func(found attachmentstore.InspectedRecord) {
+	visit := func(found attachmentstore.InspectedRecord) {
 		switch key := (attachmentKey{found.Entry, found.Sum}); {
 		case found.Entry >= size: // an interrupted run leaves attachments of later entries
 		case found.Sum == marker:
 			markers[key] = true
 		default:
-			intact[key] = intact[key] || (found.Intact && signed[key])
+			intact[key] = intact[key] || (found.Intact && signed.digests[key])
 		}
-	})
-	for _, fault := range faults {
-		contents.Faults = append(contents.Faults, fault.Error())
+	}
+	for _, fault := range attachmentstore.InspectBackupRange(d.AttachmentDir(), first, end, erasures, visit) {
+		if !slices.Contains(contents.Faults, fault.Error()) { // a file can belong to several parts
+			contents.Faults = append(contents.Faults, fault.Error())
+		}
 	}
 
-	contents.Inputs = inputs.Missing(erasures, func(index int64, digest [32]byte) bool {
+	contents.Inputs.Add(signed.inputs.Missing(erasures, func(index int64, digest [32]byte) bool {
 		_, hasRecord := intact[attachmentKey{index, digest}]
 		return hasRecord || markers[attachmentKey{index, digest}]
-	})
+	}))
 	contents.Missing = contents.Inputs.Count
 
 	for ok := range maps.Values(intact) {

@@ -29,7 +29,7 @@ func copyBackup(t *testing.T, from Dir) Dir {
 // requireFault fails unless a check finds a backup damaged, and says so with a text.
 func requireFault(t *testing.T, dir Dir, says string) {
 	t.Helper()
-	contents, err := dir.Check(t.Context())
+	contents, err := dir.Check(t.Context(), ignoreProgress)
 	if err == nil {
 		err = contents.Err()
 	}

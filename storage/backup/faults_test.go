@@ -108,7 +108,7 @@ func (s *voterSource) backUp(t *testing.T, dir Dir) Dir {
 	_, err := Run(t.Context(), Config{Source: s, Dir: dir})
 	check.NoError(t, err)
 
-	contents := check.Must(dir.Check(t.Context()))
+	contents := check.Must(dir.Check(t.Context(), ignoreProgress))
 	if contents.Err() != nil || contents.Present != 2 || len(check.Must(dir.Snapshots().List())) != 1 {
 		t.Errorf("the backup has %v, want two attachments and a snapshot", contents)
 	}
@@ -196,7 +196,7 @@ func TestDir_ReadsAllOrFails(t *testing.T) {
 			"Erase":            func() (any, error) { return dir.Erase(ctx, s.region.Machine) },
 			"Salvage":          func() (any, error) { return dir.Salvage(ctx) },
 			"Check": func() (any, error) {
-				contents, err := dir.Check(ctx)
+				contents, err := dir.Check(ctx, ignoreProgress)
 				if err != nil {
 					return nil, err
 				}

@@ -64,3 +64,5 @@ func (s snapshotSource) Snapshots(context.Context, string) (*wire.Snapshots, err
 func (s snapshotSource) SnapshotPart(_ context.Context, _, offset int64, _ string) ([]byte, error) {
 	return s.snapshot[offset:], nil
 }
+
+func ignoreProgress(int64, int64) {}

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -159,6 +160,11 @@ type run struct {
 	last   bundle       // last bundle that was read
 	failed error        // errors from writing tiles of hashes
 
+	lastEntry *entry.Entry         // of the last attachment that was checked
+	lastInput []byte               // SHA-256 of its input, if that is an attachment
+	notes     map[int64]*tileNotes // of the tiles that this run has copied
+	storedTo  int64                // last entry with an attachment from an earlier run
+
 	start      Start // of the backup after this run
 	startMoved bool
 	readsAll   bool // entries and attachments are copied from the start on, and not only the new ones
@@ -184,7 +190,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
-	r := &run{Config: cfg, node: &nodeSource{Source: cfg.Source, dir: cfg.Dir}}
+	r := &run{Config: cfg, notes: map[int64]*tileNotes{}, node: &nodeSource{Source: cfg.Source, dir: cfg.Dir}}
 	r.documents = documentCopier{ctx: ctx, source: r.node, activated: map[[32]byte][]byte{}}
 	verified, err := r.begin(ctx)
 	if err == nil {
@@ -390,6 +396,8 @@ func (r *run) copyEntries(ctx context.Context) error {
 			return err
 		}
 
+		r.notes[number] = newTileNotes(data, entries)
+
 		first := number * torchwood.TileWidth
 		for i, text := range entries[from-first:] {
 			if err := r.documents.copyNamedDocument(from+int64(i), text); err != nil {
@@ -402,6 +410,20 @@ func (r *run) copyEntries(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// tileNotes spares a run from reading a tile of entries again for erasures and for missing inputs.
+type tileNotes struct {
+	mayErase     bool
+	mayLackInput [torchwood.TileWidth]bool
+}
+
+func newTileNotes(data []byte, entries [][]byte) *tileNotes {
+	notes := &tileNotes{mayErase: mayErase(data)}
+	for i, text := range entries {
+		notes.mayLackInput[i] = audit.MayAffectInputs(text)
+	}
+	return notes
 }
 
 // readEntries reads a bundle from the directory if an earlier run stored it there, otherwise from the node.

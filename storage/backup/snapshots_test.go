@@ -59,7 +59,7 @@ func TestCheck_FindsAlteredSnapshotThatRepairReplaces(t *testing.T) {
 		requireFault(t, dir, path+" is damaged")
 
 		check.Must(Run(t.Context(), Config{Source: s, Dir: dir, All: true}))
-		check.NoError(t, check.Must(dir.Check(t.Context())).Err())
+		check.NoError(t, check.Must(dir.Check(t.Context(), ignoreProgress)).Err())
 	}
 }
 

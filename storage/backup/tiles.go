@@ -2,15 +2,17 @@ package backup
 
 import (
 	"bytes"
-	"compress/gzip"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strconv"
+	"sync"
 
 	"filippo.io/torchwood"
+	"github.com/klauspost/compress/gzip"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/protocol/merkle"
@@ -121,7 +123,11 @@ func (d Dir) readTile(t tlog.Tile) ([]byte, error) {
 
 	plain, err := gzip.NewReader(bytes.NewReader(data))
 	if err == nil {
-		data, err = io.ReadAll(io.LimitReader(plain, tileBytesMax+1))
+		// The file ends with the size of its content. Without that hint, growing the buffer costs as much as filling it.
+		size := min(binary.LittleEndian.Uint32(data[len(data)-4:]), tileBytesMax)
+		whole := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+		_, err = whole.ReadFrom(io.LimitReader(plain, tileBytesMax+1))
+		data = whole.Bytes()
 	}
 	if len(data) > tileBytesMax {
 		err = fmt.Errorf("tile exceeds the limit of %d bytes", tileBytesMax)
@@ -149,10 +155,19 @@ func (d Dir) putTile(t tlog.Tile, data []byte) error {
 	return os.RemoveAll(d.tilePath(t) + ".p")
 }
 
+// compressors use the fastest level, because most of an entry is either repeated or random.
+var compressors = sync.Pool{New: func() any {
+	writer, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
+	return writer
+}}
+
 // Compress returns a tile of entries with gzip, as a backup stores it and a node sends it.
 func Compress(tile []byte) []byte {
-	var packed bytes.Buffer
-	writer := gzip.NewWriter(&packed)
+	writer := compressors.Get().(*gzip.Writer) //nolint:forcetypeassert // it has no others
+	defer compressors.Put(writer)
+
+	packed := bytes.NewBuffer(make([]byte, 0, len(tile)/3))
+	writer.Reset(packed)
 
 	// Writing to memory cannot fail.
 	_, _ = writer.Write(tile)

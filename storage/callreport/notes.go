@@ -52,6 +52,9 @@ type notes struct {
 	db *sql.DB
 	tx *sql.Tx // never committed, because nothing outlives the report
 
+	// These run for each call. Compiling them each time would cost more than running them.
+	insertFollowup, selectFollowup *sql.Stmt
+
 	hasErasures bool
 }
 
@@ -70,10 +73,23 @@ func openNotes(ctx context.Context, path string) (*notes, error) {
 	}
 
 	opened := &notes{db: db, tx: tx}
-	if _, err := tx.ExecContext(ctx, notesSchema); err != nil {
+	if err := opened.prepare(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("create %s: %w", path, err), opened.close())
 	}
 	return opened, nil
+}
+
+// prepare creates the tables and the statements. The end of the transaction closes those.
+func (n *notes) prepare(ctx context.Context) error {
+	_, err := n.tx.ExecContext(ctx, notesSchema)
+	if err == nil {
+		n.insertFollowup, err = n.tx.PrepareContext(ctx, `INSERT OR REPLACE INTO followups SELECT ?1, ?2, ?3
+			WHERE ?4 OR ?1 NOT IN (SELECT call FROM followups)`)
+	}
+	if err == nil {
+		n.selectFollowup, err = n.tx.PrepareContext(ctx, `SELECT followup, reason FROM followups WHERE call = ?`)
+	}
+	return err
 }
 
 func (n *notes) close() error {
@@ -139,20 +155,16 @@ func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *
 
 	text, err := json.Marshal(followup)
 	if err == nil {
-		const add = `INSERT OR REPLACE INTO followups SELECT ?1, ?2, ?3
-			WHERE ?4 OR ?1 NOT IN (SELECT call FROM followups)`
-		_, err = n.tx.ExecContext(ctx, add, followup.Call, text, reason, followup.Overrides())
+		_, err = n.insertFollowup.ExecContext(ctx, followup.Call, text, reason, followup.Overrides())
 	}
 	return err
 }
 
 // complete adds its followup to a row, as the call stands at a time.
 func (n *notes) complete(ctx context.Context, row *calls.Row, now time.Time) error {
-	const query = `SELECT followup, reason FROM followups WHERE call = ?`
-
 	var text []byte
 	var reason string
-	err := n.tx.QueryRowContext(ctx, query, row.Awaits).Scan(&text, &reason)
+	err := n.selectFollowup.QueryRowContext(ctx, row.Awaits).Scan(&text, &reason)
 	if errors.Is(err, sql.ErrNoRows) {
 		row.Complete(nil, now)
 		return nil

@@ -196,15 +196,18 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 			return err
 		}
 
-		// A false analysis could keep a call out of the list, so check it before the filter by effect.
-		if audit.IsAnalyzed(recorded) {
-			coverage.addDoubt(recorded.Index, analyses.findDoubt(recorded, reader.Document(), attached))
-		}
+		isListed := false
 		if !calls.HasEffects(&row.Call, l.Query.Effect) && !l.hasClaimedEffects(recorded, reader) {
-			return l.excludeByAnalysis(row, read)
+			err = l.excludeByAnalysis(row, read)
+		} else {
+			isListed, err = l.matchAttachments(row, read)
 		}
 
-		if isListed, err := l.matchAttachments(row, read); !isListed || err != nil {
+		// A false analysis could keep a call out of a list by effect, but out of no other.
+		if audit.IsAnalyzed(recorded) && (isListed || l.Query.Effect != "") {
+			coverage.addDoubt(recorded.Index, analyses.findDoubt(recorded, reader.Document(), attached))
+		}
+		if !isListed || err != nil {
 			return err
 		}
 

@@ -331,7 +331,7 @@ func (r *backupRig) wantSnapshotRepaired() {
 	r.must(err)
 
 	r.must(os.Truncate(files[0], int64(len(intact)-1)))
-	if contents, err := r.dir.Check(r.t.Context()); err != nil || contents.Err() == nil {
+	if contents, err := r.dir.Check(r.t.Context(), func(int64, int64) {}); err != nil || contents.Err() == nil {
 		r.t.Errorf("check a backup with a short snapshot: %v, %v; want a fault", contents, err)
 	}
 

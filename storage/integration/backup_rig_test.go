@@ -216,7 +216,7 @@ func (r *backupRig) auditAndCheck() (*backup.Contents, error) {
 	if _, err := audit.Run(r.t.Context(), audit.Config{Source: r.dir, Store: store.NewMemory(), Document: r.node.Document}); err != nil {
 		return nil, err
 	}
-	contents, err := r.dir.Check(r.t.Context())
+	contents, err := r.dir.Check(r.t.Context(), func(int64, int64) {})
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 
 func (r *backupRig) wantContents(first, present int64) {
 	r.t.Helper()
-	contents, err := r.dir.Check(r.t.Context())
+	contents, err := r.dir.Check(r.t.Context(), func(int64, int64) {})
 	if err != nil || contents.Err() != nil || contents.First != first || contents.Present != present {
 		r.t.Fatalf("the backup has %+v, %v; want entries from %d on, and %d attachments", contents, err, first, present)
 	}
@@ -123,7 +123,7 @@ func (r *backupRig) wantStartRepaired(first int64) {
 
 	for _, path := range []string{r.path("tile/0/000"), r.path("start.json"), base[0]} {
 		r.must(os.Truncate(path, 10))
-		contents, err := r.dir.Check(r.t.Context())
+		contents, err := r.dir.Check(r.t.Context(), func(int64, int64) {})
 		if err == nil {
 			err = contents.Err()
 		}

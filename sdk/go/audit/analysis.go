@@ -3,6 +3,8 @@ package audit
 import (
 	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -32,42 +34,76 @@ type Calls struct {
 // applied. It stops early at a call that needs a different policy. It runs before the entries are applied, so that a
 // later audit does not resume after a false analysis.
 func (a *audit) replayAnalyses(ctx context.Context, entries []*entry.Entry) (covered int, err error) {
-	policy := a.machine.Policy()
-	for i, entry := range entries {
-		if a.cfg.Analyzer == nil {
-			continue
-		}
+	if a.cfg.Analyzer == nil {
+		return len(entries), nil
+	}
 
+	type analyzed struct {
+		*entry.Entry
+		result string
+		err    error
+	}
+	var calls []*analyzed
+	var jobs []func()
+
+	policy := a.machine.Policy()
+	covered = len(entries)
+	for i, entry := range entries {
 		// If the call was analyzed under another policy, an earlier entry of this batch must activate that, so apply
 		// those entries first. If the call is the first entry, pass it on, and the state machine rejects it.
 		hasOtherRules := policy == nil || (entry.Analysis != nil && entry.Analysis.Policy != policy.ID)
 		if IsAnalyzed(entry) && hasOtherRules {
-			return max(i, 1), nil
+			covered = max(i, 1)
+			break
 		}
 
-		attachments, err := a.readAttachments(ctx, entry)
-		if err != nil {
-			return 0, fmt.Errorf("audit: %w", err)
+		var attachments []attachment.Attachment
+		if attachments, err = a.readAttachments(ctx, entry); err != nil {
+			err = fmt.Errorf("audit: %w", err)
+			break
 		}
-		if !IsAnalyzed(entry) {
-			continue
+		if IsAnalyzed(entry) {
+			call := &analyzed{Entry: entry}
+			calls = append(calls, call)
+			jobs = append(jobs, func() {
+				call.result, call.err = a.cfg.Analyzer.Replay(policy, entry.Envelope.Payload.Data, attachments,
+					entry.Envelope.TimestampMicros(), entry.Analysis)
+			})
 		}
+	}
+	runAll(jobs, a.cfg.Workers)
 
-		data := entry.Envelope.Payload.Data
-		result, err := a.cfg.Analyzer.Replay(policy, data, attachments, entry.Envelope.TimestampMicros(),
-			entry.Analysis)
-		if err != nil {
-			return 0, invalidf("entry %d: %w", entry.Index, err)
+	// The earliest fault is reported, as if there were one worker.
+	for _, call := range calls {
+		if call.err != nil {
+			return 0, invalidf("entry %d: %w", call.Index, call.err)
 		}
 
 		if a.report.Calls == nil {
 			a.report.Calls = &Calls{Analyses: map[string]int64{}}
 		}
-		a.report.Calls.Analyses[result]++
-		a.report.Calls.SignedEffects += int64(len(effect.ReadList(pci.ReadObject(data))))
-		a.report.Calls.AddedEffects += int64(len(entry.Outcome.Added))
+		a.report.Calls.Analyses[call.result]++
+		a.report.Calls.SignedEffects += int64(len(effect.ReadList(pci.ReadObject(call.Envelope.Payload.Data))))
+		a.report.Calls.AddedEffects += int64(len(call.Outcome.Added))
 	}
-	return len(entries), nil
+	return covered, err
+}
+
+// runAll runs jobs on several goroutines. One for each job would have to grow its stack each time.
+func runAll(jobs []func(), workers int) {
+	var next atomic.Int64
+	work := func() {
+		for i := next.Add(1); i <= int64(len(jobs)); i = next.Add(1) {
+			jobs[i-1]()
+		}
+	}
+
+	var others sync.WaitGroup
+	for range min(workers, len(jobs)) - 1 {
+		others.Go(work)
+	}
+	work()
+	others.Wait()
 }
 
 // readAttachments returns the source's attachments of the next entry, and notes whether its input is among them.

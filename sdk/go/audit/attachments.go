@@ -64,7 +64,7 @@ func (a *Attachments) Of(ctx context.Context, entry *entry.Entry) (attachments [
 		}
 
 		// The source is untrusted, so accept only what the proof has signed, and each digest only once.
-		sum := candidate.Sum()
+		sum := candidate.Remember()
 		if at := slices.IndexFunc(signed, func(d attachment.Digest) bool { return d.SHA256 == sum }); at >= 0 {
 			attachments = append(attachments, candidate)
 			signed = slices.Delete(signed, at, at+1)

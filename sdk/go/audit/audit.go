@@ -39,6 +39,8 @@ type Config struct {
 	Token string
 	// Analyzer replays tool call analyses. If nil, the leader's analyses are not verified.
 	Analyzer Analyzer
+	// Workers is the number of goroutines that may call Analyzer at the same time. 0 means 1.
+	Workers int
 	// Progress, if non-nil, is called with the number of replayed entries and the total.
 	Progress func(done, total int64)
 }

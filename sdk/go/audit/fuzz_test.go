@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
@@ -43,7 +44,7 @@ func FuzzBundle(f *testing.F) {
 		check.Equal(t, bytes, len(data))
 
 		b := &bundle{entries: entries}
-		b.parse()
+		b.parse(pci.NewVerifier())
 		for i, e := range b.parsed {
 			if b.err != nil {
 				break

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
@@ -42,8 +43,10 @@ func (x *Inputs) Add(e *entry.Entry, attached []attachment.Attachment) {
 	input := e.Envelope.Payload.Data.At("input")
 	if digest, isAttached := attachment.ParseDigest(input); isAttached && attachment.Find(attached, input) == nil {
 		isAccepted := slices.ContainsFunc(attached, func(a attachment.Attachment) bool { return a.IsLossMarker() })
-		agent := e.Envelope.Sender.AgentID
-		x.absent = append(x.absent, absentInput{e.Index, e.Outcome.Session, agent, digest.SHA256, isAccepted})
+
+		// These strings are parts of the entry's text, all of which they would keep in memory.
+		session, agent := strings.Clone(e.Outcome.Session), strings.Clone(e.Envelope.Sender.AgentID)
+		x.absent = append(x.absent, absentInput{e.Index, session, agent, digest.SHA256, isAccepted})
 	}
 }
 
@@ -82,6 +85,16 @@ type MissingInputs struct {
 	// Accepted is how many of them a recovery or a repair has recorded as permanently lost. These fail no check.
 	Accepted   int64   `json:"accepted,omitempty"`
 	Unaccepted []int64 `json:"-"` // the entries of the others
+}
+
+// Add adds the count of later entries.
+func (m *MissingInputs) Add(later MissingInputs) {
+	if m.Count == 0 {
+		m.FirstEntry = later.FirstEntry
+	}
+	m.Count += later.Count
+	m.Accepted += later.Accepted
+	m.Unaccepted = append(m.Unaccepted, later.Unaccepted...)
 }
 
 // String describes a count that is not 0.

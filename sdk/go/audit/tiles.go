@@ -37,6 +37,7 @@ func readAhead(
 	ctx, cancel := context.WithCancel(ctx)
 	bundles := make(chan bundle, bundlesAhead)
 	tiles := NewTiles(ctx, source, token, tree)
+	verifier := pci.NewVerifier() // keeps the decoded keys of the agents
 	var reader sync.WaitGroup
 	reader.Go(func() {
 		defer close(bundles)
@@ -47,7 +48,7 @@ func readAhead(
 			if b.err == nil {
 				// A resumed audit may start in the middle of a bundle.
 				b.entries = b.entries[from-base:]
-				b.parse()
+				b.parse(verifier)
 			}
 
 			select {
@@ -176,6 +177,15 @@ func ParseEntry(data []byte) (*entry.Entry, error) {
 	return e, nil
 }
 
+// ParseBrief is like [entry.ParseBrief], but its errors wrap [ErrInvalid].
+func ParseBrief(data []byte) (*entry.Entry, error) {
+	e, err := entry.ParseBrief(data)
+	if err != nil {
+		return nil, invalidf("%w", err)
+	}
+	return e, nil
+}
+
 // InclusionPath returns the inclusion path of an entry.
 func (t *Tiles) InclusionPath(index int64) (path []merkle.Hash, err error) {
 	err = t.withHashReader(func(r tlog.HashReader) error {
@@ -224,7 +234,7 @@ func splitEntries(data []byte, count int) ([][]byte, error) {
 }
 
 // parse parses the entries and verifies the signatures of their proofs. It sets b.err if one is invalid.
-func (b *bundle) parse() {
+func (b *bundle) parse(verifier *pci.Verifier) {
 	envelopes := make([]*pci.Envelope, 0, len(b.entries))
 	indexes := make([]int64, 0, len(b.entries))
 	b.parsed = make([]*entry.Entry, len(b.entries))
@@ -243,7 +253,7 @@ func (b *bundle) parse() {
 		}
 	}
 
-	for i, err := range pci.VerifyBatch(envelopes) {
+	for i, err := range verifier.VerifyBatch(envelopes) {
 		if err != nil {
 			b.err = invalidf("entry %d: invalid proof signature: %w", indexes[i], err)
 			return

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/guard/leaderanalysis"
+	"github.com/bizra/bizra/internal/collector"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/recovery"
@@ -155,6 +156,8 @@ type auditReport struct {
 }
 
 func (opts *auditOptions) run(cmd *cobra.Command, _ []string) error {
+	defer collector.Tune()()
+
 	if opts.report {
 		return opts.auditAndReport(cmd)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/internal/collector"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -81,6 +82,8 @@ the node rejects its token or another permanent error occurs.`,
 }
 
 func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	defer collector.Tune()()
+
 	job := &backup.Job{
 		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.Token, All: opts.all, AllowPartial: opts.partial},
 		Note:   cli.NoteFunc(cmd),

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/internal/collector"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/daemon"
@@ -103,6 +104,8 @@ have reapplied any lost revocations and erasures, and you have run "bizra region
 }
 
 func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	defer collector.Tune()()
+
 	if !option.IsGiven(cmd, "data-dir") {
 		if opts.dataDir, err = findDataDir(datadir.PackagedConfig); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/backup"
@@ -86,7 +87,11 @@ const InputNotAttested = "other regions do not check inputs; they rely on the le
 
 // NoteBackup checks a backup, and says how many attachments it has and what is damaged.
 func NoteBackup(cmd *cobra.Command, from backup.Dir) {
-	if contents, err := from.Check(cmd.Context()); err != nil {
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "checking the backup", terminal.SizeUnknown, false)
+	contents, err := from.Check(cmd.Context(), bar.SetTotal)
+	bar.Finish()
+
+	if err != nil {
 		cli.Note(cmd, "cannot verify the backup's attachments: %v", err)
 	} else {
 		cli.Note(cmd, "%v", contents)

@@ -1,4 +1,5 @@
-package daemon
+// Package collector tunes the garbage collector of a busy process.
+package collector
 
 import (
 	"os"
@@ -20,8 +21,8 @@ const (
 	gcAdjustInterval = time.Second
 )
 
-// tuneCollector adjusts the garbage collector of the process until stop is called. It does nothing if GOGC is set.
-func tuneCollector() (stop func()) {
+// Tune adjusts the garbage collector of the process until stop is called. It does nothing if GOGC is set.
+func Tune() (stop func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}

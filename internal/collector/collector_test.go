@@ -1,4 +1,4 @@
-package daemon
+package collector
 
 import (
 	"math"
@@ -37,7 +37,7 @@ func TestTuneCollector_YieldsToGOGC(t *testing.T) {
 		debug.SetGCPercent(given)
 
 		synctest.Test(t, func(t *testing.T) {
-			stop := tuneCollector()
+			stop := Tune()
 			defer stop()
 			synctest.Wait()
 
