@@ -103,33 +103,59 @@ func (l LogFacts) mayHaveRun() bool {
 
 // Compare returns the name of the first part of a log record that differs from its proof, or "" if they agree.
 func (r *Recorder) Compare(record *store.LogLine, proof LogFacts) string {
-	digest := extendLogDigest(r.home.Settings, logDigest(r.home.Settings, record), record.Ran)
+	return r.summarize(record).compare(proof)
+}
+
+// recordSummary has what a proof can confirm of a log record. It is a small part of that.
+type recordSummary struct {
+	id, at, digest, approval, result string
+	response                         string // see [ResponseDigest]
+	verdicts                         []outcome.Verdict
+	isOverruled, isDenied, hasError  bool
+}
+
+func (r *Recorder) summarize(record *store.LogLine) *recordSummary {
+	summary := &recordSummary{
+		id:          record.ID,
+		at:          record.At,
+		digest:      extendLogDigest(r.home.Settings, logDigest(r.home.Settings, record), record.Ran),
+		approval:    record.Approval,
+		result:      record.Result,
+		isOverruled: record.Overruled != nil,
+		isDenied:    record.Decision == effect.Deny,
+		hasError:    record.Error != "",
+	}
+	if record.Response != nil {
+		summary.response = ResponseDigest(record.Response)
+	}
+	for _, logged := range record.Proofs {
+		if logged.Verdict != "" {
+			summary.verdicts = append(summary.verdicts, logged.Verdict)
+		}
+	}
+	return summary
+}
+
+func (s *recordSummary) compare(proof LogFacts) string {
 	switch {
-	case proof.ID != record.ID || proof.Digest != digest:
+	case proof.ID != s.id || proof.Digest != s.digest:
 		return "call or decision"
 	// The digest does not cover an overruling decision, so a call that ran could be made to look denied.
-	case record.Overruled != nil && (record.Decision != effect.Deny || proof.mayHaveRun()):
+	case s.isOverruled && (!s.isDenied || proof.mayHaveRun()):
 		return "call or decision"
 	// Nor does it cover the approval and the other fields below, which are logged later.
-	case record.Approval == outcome.ApprovalPrompt && !proof.Prompt:
+	case s.approval == outcome.ApprovalPrompt && !proof.Prompt:
 		return "approval"
-	case record.Approval != "" && record.Approval != outcome.ApprovalPrompt && proof.lacksSignedApproval:
+	case s.approval != "" && s.approval != outcome.ApprovalPrompt && proof.lacksSignedApproval:
 		return "approval"
-	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
+	case s.result != "" && proof.Result != "" && s.result != proof.Result:
 		return "result"
-	case proof.Verdict != "" && contradictsVerdict(record, proof.Verdict):
+	case proof.Verdict != "" && len(s.verdicts) > 0 && !slices.Contains(s.verdicts, proof.Verdict):
 		return "verdict"
-	case record.Response != nil && proof.response != "" && proof.response != ResponseDigest(record.Response):
+	case s.response != "" && proof.response != "" && proof.response != s.response:
 		return "response"
 	}
 	return ""
-}
-
-// contradictsVerdict reports whether a record has verdicts of the region, but not the given one.
-func contradictsVerdict(record *store.LogLine, verdict outcome.Verdict) bool {
-	hasAny := slices.ContainsFunc(record.Proofs, func(logged store.Proof) bool { return logged.Verdict != "" })
-	hasThis := slices.ContainsFunc(record.Proofs, func(logged store.Proof) bool { return logged.Verdict == verdict })
-	return hasAny && !hasThis
 }
 
 // UnsubmittedIDs returns the IDs of the records whose proofs are not in the ledger yet.
@@ -186,9 +212,9 @@ func (r *Recorder) CompareLog(proofs iter.Seq2[Entry, error]) (matching int, dif
 
 	// Report the records that should have a proof. One that logs an error may never have had any.
 	for id, record := range run.records {
-		inEarlierLedger := record.At < run.oldestProven
-		if !inEarlierLedger && !run.proven[id] && !unsubmitted[id] && record.Error == "" {
-			run.differences = append(run.differences, Difference{id, record.At, Unproven})
+		inEarlierLedger := record.at < run.oldestProven
+		if !inEarlierLedger && !run.proven[id] && !unsubmitted[id] && !record.hasError {
+			run.differences = append(run.differences, Difference{id, record.at, Unproven})
 		}
 	}
 
@@ -203,7 +229,7 @@ type comparison struct {
 	recorder *Recorder
 	began    string
 
-	records      map[string]*store.LogLine // by ID
+	records      map[string]*recordSummary // by ID
 	oldestLogged string                    // older proofs are not compared
 	proven       map[string]bool           // by ID
 	oldestProven string
@@ -214,7 +240,7 @@ type comparison struct {
 
 // readLog loads the log records, reports duplicate IDs, and sets the start of the period to compare.
 func (c *comparison) readLog() error {
-	c.records = map[string]*store.LogLine{}
+	c.records = map[string]*recordSummary{}
 	for record, err := range c.recorder.home.Store.Records() {
 		if err != nil {
 			return err
@@ -223,7 +249,7 @@ func (c *comparison) readLog() error {
 			c.differences = append(c.differences, Difference{record.ID, record.At, "duplicated in the log"})
 		}
 
-		c.records[record.ID] = record
+		c.records[record.ID] = c.recorder.summarize(record)
 		c.oldestLogged = min(c.oldestLogged, record.At)
 	}
 
@@ -254,12 +280,15 @@ func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
 		if !isOwn || !inPeriod || c.proven[proof.ID] {
 			continue
 		}
+
+		// These are parts of the entry's text, all of which they would keep in memory.
+		proof.ID, proof.At = strings.Clone(proof.ID), strings.Clone(proof.At)
 		c.proven[proof.ID] = true
 		c.oldestProven = min(c.oldestProven, proof.At)
 
 		what := Missing
 		if record := c.records[proof.ID]; record != nil {
-			what = c.recorder.Compare(record, proof)
+			what = record.compare(proof)
 		}
 		if what == "" {
 			c.matching++
