@@ -200,6 +200,15 @@ func (b backend) entryAttachments(index int64) ([]attachment.Attachment, error) 
 	return attachments, err
 }
 
+// scanAttachments reads attachments in bulk, for the call index. It omits those in the archive.
+func (b backend) scanAttachments(keys []attachmentstore.Key, visit attachmentstore.ScanFunc) error {
+	voter := b.n.voter.raft.Load()
+	if voter == nil {
+		return noAttachmentsError()
+	}
+	return voter.ScanAttachments(keys, visit)
+}
+
 // Attachments returns the attachments of the entries from first to last, up to bytesMax, and the index at which to
 // continue. If the first entry is pruned, they come from the archive. It fails on a read replica.
 func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {

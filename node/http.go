@@ -241,7 +241,7 @@ func (n *Node) startCallIndex() (*callindex.Index, error) {
 		return nil, nil //nolint:nilnil // the index is disabled
 	}
 
-	index.UseAttachments(backend{n}.entryAttachments)
+	index.UseAttachments(callindex.Attachments{Of: backend{n}.entryAttachments, Scan: backend{n}.scanAttachments})
 	n.callIndex.Store(index)
 
 	// Closers run in reverse order, so the workers end before the index closes. Close cancels n.ctx first.

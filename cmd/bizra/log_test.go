@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
-	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -128,10 +127,9 @@ func TestLog_FollowsAcrossRestore(t *testing.T) {
 	cmd.SetOut(&out)
 	cmd.SetErr(&said)
 	cmd.Flags().Bool(cli.JSONFlag, true, "")
-	filter := calllog.Filter{}
 
 	p := callview.NewPrinter(cmd)
-	if err := p.Follow(cmd, &restoredCalls{stop: stop}, wire.CallQuery{After: 90}, &filter); err != nil {
+	if err := p.Follow(cmd, &restoredCalls{stop: stop}, wire.CallQuery{After: 90}); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(said.String(), "continues at entry 5") || !strings.Contains(out.String(), "fresh") || strings.Contains(out.String(), "kept") {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 
 	"github.com/hashicorp/raft"
@@ -97,10 +98,16 @@ func (s *Store) setDamage(seg *segment, damage error) {
 // recordVisitor is called with a record and its offset in the file. It reports whether it has found the body damaged.
 type recordVisitor func(offset int64, rec *parsedRecord) (isDamaged bool)
 
+var readBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
 // scanRecords calls visit for each record in the bytes [start, end) of a file. It returns errBadRecord if they are not
 // all complete records, or if visit reports damage. It visits the records up to the first damaged header in any case.
 func scanRecords(file *os.File, start, end int64, visit recordVisitor) error {
-	content := make([]byte, end-start)
+	buffer := readBuffers.Get().(*[]byte) //nolint:forcetypeassert // it has no others
+	defer readBuffers.Put(buffer)
+	*buffer = slices.Grow((*buffer)[:0], int(end-start))
+
+	content := (*buffer)[:end-start]
 	n, err := file.ReadAt(content, start)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err

@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	groupEntries = 64      // consecutive entries that share a list of spans; one for each bit of [span.entries]
-	spanBytesMax = 8 << 10 // of a span with several records
+	groupEntries = 64        // consecutive entries that share a list of spans; one for each bit of [span.entries]
+	spanBytesMax = 8 << 10   // of a span with several records
+	readBytes    = 128 << 10 // of adjacent spans that are read together
 )
 
 // index maps ledger entries to the locations of their records. The entry ranges in the segment names are not enough for
@@ -56,12 +57,17 @@ func (x *index) add(entry int64, location Location) {
 
 // locationsOf returns the locations of the spans, runs of adjacent records, that have a record of a ledger entry. They
 // may also contain records of other entries. Call [Store.indexEntries] first.
-func (x *index) locationsOf(entry int64) (locations []Location) {
+func (x *index) locationsOf(entry int64) []Location {
+	return x.appendLocations(nil, entry/groupEntries, entryBit(entry))
+}
+
+// appendLocations is [index.locationsOf] for several entries of a group, given as a bitmap.
+func (x *index) appendLocations(locations []Location, group int64, entries uint64) []Location {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	for _, sp := range x.spans[entry/groupEntries] {
-		if sp.entries&entryBit(entry) != 0 {
+	for _, sp := range x.spans[group] {
+		if sp.entries&entries != 0 {
 			locations = append(locations, sp.Location)
 		}
 	}
@@ -132,7 +138,7 @@ func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedReco
 		}
 
 		err := s.withSegmentFile(number, os.O_RDONLY, func(file *os.File) (err error) {
-			for _, at := range locations[:count] {
+			for _, at := range joinAdjacent(locations[:count]) {
 				start := int64(at.Offset)
 				found := scanRecords(file, start, start+int64(at.Length), func(_ int64, rec *parsedRecord) bool {
 					return visit(rec)
@@ -149,4 +155,17 @@ func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedReco
 		locations = locations[count:]
 	}
 	return damage
+}
+
+// joinAdjacent joins sorted locations of one segment that follow each other, so that one read gets them.
+func joinAdjacent(locations []Location) (joined []Location) {
+	for _, at := range locations {
+		last := len(joined) - 1
+		if last >= 0 && joined[last].Offset+joined[last].Length == at.Offset && joined[last].Length+at.Length <= readBytes {
+			joined[last].Length += at.Length
+		} else {
+			joined = append(joined, at)
+		}
+	}
+	return joined
 }

@@ -104,6 +104,14 @@ func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore
 	return r.attachmentLog.Attachments.ReadRange(first, last, bytesMax)
 }
 
+// ScanAttachments reads attachments of this voter in bulk. See [attachmentstore.Store.Scan].
+func (r *Region) ScanAttachments(keys []attachmentstore.Key, visit attachmentstore.ScanFunc) error {
+	if err := r.awaitAttachments(); err != nil {
+		return err
+	}
+	return r.attachmentLog.Attachments.Scan(keys, visit)
+}
+
 // CountAttachments previews an erasure: it counts the attachments that the erasure would overwrite on this voter. See
 // [attachmentstore.Store.Count].
 func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {

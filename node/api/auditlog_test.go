@@ -211,7 +211,9 @@ func TestAuditLog_SenderCannotHideOrRelabelCall(t *testing.T) {
 	certify(shop.Region)
 
 	index := newCallIndex(t, shop.Region)
-	index.UseAttachments(func(entry int64) ([]attachment.Attachment, error) { return shop.attachments[entry], nil })
+	index.UseAttachments(callindex.Attachments{
+		Of: func(entry int64) ([]attachment.Attachment, error) { return shop.attachments[entry], nil },
+	})
 	check.Must(index.Await(t.Context(), shop.Machine.Size()))
 	server, _ := newServer(t, &fakeBackend{region: shop.Region}, api.Config{CallIndex: index, Open: true})
 
@@ -373,7 +375,9 @@ func TestAuditLog_AgentKeyReadsNoAttachment(t *testing.T) {
 
 	cfg, _ := configWithTokens()
 	cfg.CallIndex = newCallIndex(t, shop.Region)
-	cfg.CallIndex.UseAttachments(func(int64) ([]attachment.Attachment, error) { return []attachment.Attachment{secret}, nil })
+	cfg.CallIndex.UseAttachments(callindex.Attachments{
+		Of: func(int64) ([]attachment.Attachment, error) { return []attachment.Attachment{secret}, nil },
+	})
 	server, _ := newServer(t, &fakeBackend{region: shop.Region, attachmentText: secret.Text}, cfg)
 
 	entry := fmt.Sprint(receipt.Index)

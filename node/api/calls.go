@@ -43,15 +43,10 @@ func (s *Server) listCalls(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-type agentList struct {
-	Agents []wire.AgentCalls `json:"agents"`
-}
-
 // listCallingAgents handles GET /v1/calls/agents. It lists the agents that made matching calls, with counts.
 func (s *Server) listCallingAgents(r *http.Request, a args) (*reply, error) {
 	return s.queryIndex(r, func(ctx context.Context) (any, error) {
-		agents, err := s.cfg.CallIndex.Agents(ctx, a.callQuery())
-		return agentList{append([]wire.AgentCalls{}, agents...)}, err
+		return s.cfg.CallIndex.Agents(ctx, a.callQuery())
 	})
 }
 
@@ -73,6 +68,9 @@ func (a args) callQuery() wire.CallQuery {
 		Before:  a.number(beforeParam, 0),
 		After:   a.number(afterParam, 0),
 		Limit:   a.limit(),
+
+		LedgerSession: a["ledger_session"],
+		ByTime:        a["order"] == "time",
 	}
 }
 
@@ -129,7 +127,7 @@ func (s *Server) queryIndexWithView(
 			err = failf(http.StatusBadRequest, "%s.", format.Capitalize(err.Error()))
 		case errors.Is(err, callindex.ErrSlow):
 			err = failf(http.StatusBadRequest,
-				"The search timed out. Choose a shorter period, or search for whole words.")
+				"The search timed out. Choose a shorter period.")
 		case errors.Is(err, callindex.ErrDamaged):
 			err = &UnavailableError{Reason: callindex.ErrDamaged.Error(), RetryAfter: indexRebuildRetryAfter, Err: err}
 		}
@@ -164,6 +162,8 @@ func indexReply(result any, lag *wire.IndexLag, first int64) (*reply, error) {
 	case *wire.CallPage:
 		list.Behind = lag
 		list.FirstEntry = first
+	case *wire.CallingAgents:
+		list.Complete = list.Complete && lag == nil
 	case *wire.ActiveSessions:
 		list.FirstEntry = first
 	case *wire.Entries:
@@ -248,7 +248,12 @@ type callCounts struct {
 // countCalls handles GET /v1/calls/counts. It counts the calls in each time bucket.
 func (s *Server) countCalls(r *http.Request, a args) (*reply, error) {
 	return s.queryTimeBuckets(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
-		counts, err := s.cfg.CallIndex.Counts(ctx, since, until, step)
+		count := s.cfg.CallIndex.Counts
+		if a["group"] == "verdict" {
+			count = s.cfg.CallIndex.VerdictCounts
+		}
+
+		counts, err := count(ctx, since, until, step)
 		return callCounts{append([]wire.CallCount{}, counts...)}, err
 	})
 }

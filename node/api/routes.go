@@ -257,6 +257,7 @@ func (s *Server) callRoutes() []route {
 		{"tool", "Filter by tool"},
 		{"rule", "Only calls that this rule decided, or would have decided in audit mode"},
 		{"session", "Filter by session"},
+		{"ledger_session", "Filter by ledger session only, which is faster than `session`"},
 		{"result", "Filter by result"},
 		{"text", "Only calls that contain these words; `ord*` matches any word that starts with `ord`"},
 	} {
@@ -266,17 +267,22 @@ func (s *Server) callRoutes() []route {
 	page := append(slices.Clip(filters),
 		numberParam(beforeParam, "Only calls before the one with this number", numberMax),
 		numberParam(afterParam, "Only calls with a higher number, in the order they were recorded", numberMax),
+		param{
+			in: inQuery, name: "order", choices: []string{"time"},
+			description: "With `after`: the calls after that one in time, oldest first",
+		},
 		pageLimit())
 	step := timeStep()
+	group := param{in: inQuery, name: "group", choices: []string{"verdict"}, description: "Count only by time and verdict"}
 	return []route{
 		get(auth.Reader, "/v1/calls", "List agent calls, most recent first", wire.CallPage{}, s.listCalls,
 			page...).
 			withErrors(http.StatusNotFound),
-		get(auth.Reader, "/v1/calls/agents", "List the agents that made matching calls, with counts", agentList{},
-			s.listCallingAgents, filters...).
+		get(auth.Reader, "/v1/calls/agents", "List the agents that made matching calls, with counts",
+			wire.CallingAgents{}, s.listCallingAgents, filters...).
 			withErrors(http.StatusNotFound),
 		get(auth.Reader, "/v1/calls/counts", "Count calls by time, agent, verdict, rule and label", callCounts{},
-			s.countCalls, append(slices.Clip(times), step)...).
+			s.countCalls, append(slices.Clip(times), step, group)...).
 			withErrors(http.StatusNotFound),
 		get(auth.Reader, "/v1/calls/scores", "Get average measured FATE scores and reputation over time",
 			scoreSeries{}, s.getAverageScores, append(slices.Clip(times), step)...).

@@ -109,8 +109,11 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 func (h *Handler) summarize(q *request, f *filter, p *callsPage) {
 	since, until := f.period(q.now)
 	step := stepOf(until.Sub(since))
-	counts, err := q.calls.Counts(q.Context(), since, until, step)
-	if err != nil {
+
+	// Counts by both time and agent would be too many.
+	byTime, barsErr := q.calls.VerdictCounts(q.Context(), since, until, step)
+	counts, err := q.calls.Counts(q.Context(), since, until, step*(barsMax+2))
+	if err := cmp.Or(err, barsErr); err != nil {
 		h.logFailure(q.Request, "failed to count calls", err)
 	}
 
@@ -126,7 +129,7 @@ func (h *Handler) summarize(q *request, f *filter, p *callsPage) {
 		}
 	}
 
-	p.Bars = newBars(counts, since, until, step)
+	p.Bars = newBars(byTime, since, until, step)
 	p.Facets = s.facets(f)
 }
 
@@ -250,23 +253,28 @@ func (h *Handler) summarizeAgents(q *request, filters *filter) (*summary, error)
 	query := filters.query
 	query.Before = 0
 	query.Limit = 0
-	agents, err := q.calls.Agents(q.Context(), query)
-	if err != nil {
+	counted, err := q.calls.Agents(q.Context(), query)
+	switch {
+	case err != nil:
 		return &summary{Lead: "Failed to count the matching calls."}, err
-	}
-	if len(agents) == 0 {
+	case len(counted.Agents) == 0 && !counted.Complete:
+		return &summary{Lead: "None of the calls that were searched matches, but the search is incomplete."}, nil
+	case len(counted.Agents) == 0:
 		return &summary{Lead: "No agent has made a matching call" + period + "."}, nil
 	}
 
+	agents := counted.Agents
 	var calls int64
 	for _, a := range agents {
 		calls += a.Calls
 	}
 
-	say := &summary{
-		Lead: formatSenderCount(len(agents)) + " made " +
-			formatCount(calls, "matching call", "matching calls") + period + ":",
+	made := formatCount(calls, "matching call", "matching calls") + period
+	if !counted.Complete {
+		return &summary{Lead: "Agents made at least " + made + "."}, nil
 	}
+
+	say := &summary{Lead: formatSenderCount(len(agents)) + " made " + made + ":"}
 	for _, a := range agents[:min(len(agents), namedMax)] {
 		text := a.AgentID
 		if len(agents) > 1 {

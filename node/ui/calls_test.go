@@ -2,6 +2,7 @@ package ui_test
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"regexp"
 	"strings"
@@ -99,7 +100,7 @@ func TestCallsPage_Paginates(t *testing.T) {
 	}
 
 	want := 0
-	for _, a := range agents {
+	for _, a := range agents.Agents {
 		want += int(a.Calls)
 	}
 
@@ -211,5 +212,29 @@ func TestCallsPage_TruncatesArgumentsInList(t *testing.T) {
 	expectWords(t, text, "Helps a customer.", strings.Repeat("word ", 999))
 	if strings.Contains(s.get("/calls", http.StatusOK), strings.Repeat("word ", 201)) {
 		t.Error("the call's row has more than 1,000 bytes of its arguments")
+	}
+}
+
+func TestCallsPage_HasBarsAndMenusForManyAgents(t *testing.T) {
+	check.E2E(t)
+
+	const agents, hours = 300, 72
+	s := newSite(t, nil)
+	check.NoError(t, s.index.Write(t.Context(), func(w *callindex.Writer) (err error) {
+		for i := range agents * hours {
+			at := time.Now().Add(time.Duration(i/agents-hours) * 2 * time.Hour)
+			call := wire.Call{AgentID: fmt.Sprint("support-", i%agents), Tool: "refund", Verdict: outcome.Allowed}
+			call.At = outcome.Time(at.UnixMilli()).String()
+			call.ID = fmt.Sprint("c", i)
+			err = errors.Join(err, w.Add(at, &callindex.Row{Row: calls.Row{Call: call}}))
+		}
+		return err
+	}))
+
+	text := s.get("/calls?since=7d", http.StatusOK)
+	for _, want := range []string{"21,600 calls", `aria-label="Calls per `, "/calls?agent=support-0&amp;since=7d"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the page lacks %s:\n%.3000s", want, text)
+		}
 	}
 }

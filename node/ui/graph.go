@@ -90,18 +90,18 @@ func (q *request) neighborsOf(call *wire.Call, filters *filter) (*nearCalls, err
 	}
 
 	before, err := q.calls.List(q.Context(), wire.CallQuery{
-		Session: call.Session,
-		Before:  call.Number,
-		Limit:   callsAround,
+		LedgerSession: call.Session,
+		Before:        call.Number,
+		Limit:         callsAround,
 	})
 	if err != nil {
 		return nil, err
 	}
 
 	after, err := q.calls.List(q.Context(), wire.CallQuery{
-		Session: call.Session,
-		After:   call.Number,
-		Limit:   callsAround,
+		LedgerSession: call.Session,
+		After:         call.Number,
+		Limit:         callsAround,
 	})
 	if err != nil {
 		return nil, err

@@ -43,7 +43,8 @@ type Calls interface {
 	List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error)
 	// Get returns an error that matches [wire.ErrNotFound] if there is no such call.
 	Get(ctx context.Context, id string) (*wire.Call, error)
-	Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error)
+	Agents(ctx context.Context, q wire.CallQuery) (*wire.CallingAgents, error)
+	VerdictCounts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error)
 	Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error)
 	Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error)
 }

@@ -282,6 +282,12 @@ type AgentCalls struct {
 	Last    string `json:"last"` // time of the latest call
 }
 
+// CallingAgents lists the agents whose calls match a query, those with the most calls first.
+type CallingAgents struct {
+	Agents   []AgentCalls `json:"agents"`
+	Complete bool         `json:"complete"` // if false, only the latest calls were counted, or some were not searched
+}
+
 // CallCount is the number of calls in one interval with the same agent, verdict, rule, labels, and audit-mode rules.
 type CallCount struct {
 	At         string          `json:"at"` // start of the interval
@@ -317,12 +323,17 @@ type CallQuery struct {
 	Tool         string // as in a rule: in any case, and with * at the end for a prefix
 	Rule         string // rule that applied to the call, or would have in audit mode
 	Session      string // ledger session or conversation
-	Result       string
-	Text         string // whole words or values in the command, arguments or context; see calls.ParseTerms
-	Before       int64  // only calls before the one with this number
+	// LedgerSession is like Session, but never names a conversation. A search for it reads no attachments.
+	LedgerSession string
+	Dir           string // the call ran in this directory or below it; only for the log of a machine
+	Result        string
+	Text          string // whole words or values in the command, arguments or context; see calls.ParseTerms
+	Before        int64  // only calls before the one with this number
 	// After selects calls with a greater number, in ascending order. This includes old calls that arrive late.
 	After int64
-	Limit int // defaults to 100
+	// ByTime makes After the opposite of Before: it selects the calls after that one in time, oldest first.
+	ByTime bool
+	Limit  int // defaults to 100
 }
 
 // IsInLocalLog reports whether the call comes from a machine's log. Its Command is then only a summary for display.

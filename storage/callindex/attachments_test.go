@@ -15,7 +15,9 @@ import (
 
 // addCallsWithAttachments adds calls whose inputs are attachments, as the entries from 1 on.
 func (x testIndex) addCallsWithAttachments(count int, input func(entry int64) attachment.Attachment) {
-	x.UseAttachments(func(entry int64) ([]attachment.Attachment, error) { return []attachment.Attachment{input(entry)}, nil })
+	x.UseAttachments(Attachments{
+		Of: func(entry int64) ([]attachment.Attachment, error) { return []attachment.Attachment{input(entry)}, nil },
+	})
 	x.mustWrite(func(w *Writer) error {
 		for i := range int64(count) {
 			sum := new(input(i + 1)).Sum()
@@ -55,7 +57,9 @@ func TestList_ArgumentSearchContinuesOnNextPage(t *testing.T) {
 func TestList_ReportsUnavailableAttachments(t *testing.T) {
 	withIndex(t, func(x testIndex) {
 		x.addCallsWithAttachments(2, orderAttachment)
-		x.UseAttachments(func(int64) ([]attachment.Attachment, error) { return nil, errors.New("not a voter") })
+		x.UseAttachments(Attachments{
+			Of: func(int64) ([]attachment.Attachment, error) { return nil, errors.New("not a voter") },
+		})
 
 		if page := x.mustList(wire.CallQuery{Text: "order1"}); len(page.Calls) != 0 || page.Unsearched != 2 {
 			x.t.Errorf("the search gives %+v, want two calls that were not searched", page)

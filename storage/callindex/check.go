@@ -20,10 +20,14 @@ const (
 	checkDelay    = time.Minute // after the start, so that the ledger is open
 )
 
-// Maintain logs each rebuild, and calls [Index.Check] once a week and after a migration, until the context ends. The
-// ledger may be nil.
+// Maintain calls [Index.Convert], logs each rebuild, and calls [Index.Check] once a week and after a migration, until
+// the context ends. The ledger may be nil.
 func (x *Index) Maintain(ctx context.Context, ledger fsm.ViewOpener, log *slog.Logger) {
 	for poll := time.After(checkDelay); ; {
+		if err := x.Convert(ctx); err != nil && ctx.Err() == nil {
+			log.Warn("failed to convert the call index; searches are slow until a later attempt succeeds", "error", err)
+		}
+
 		select {
 		case cause := <-x.rebuilt:
 			log.Warn("rebuilding the call index; unless the region was restored, check the disk", "cause", cause)

@@ -133,7 +133,8 @@ func readLoggedCalls(t *testing.T, x *Index) (calls []string) {
 			return err
 		}
 
-		rows, err := x.queryRows(t.Context(), `FROM words JOIN calls c ON ran = words.rowid WHERE words MATCH 'make'`)
+		rows, err := x.queryRows(t.Context(), `FROM words JOIN calls c ON ran = words.rowid WHERE words MATCH ?`,
+			facetTerm(facetVerdict, string(outcome.Allowed)))
 		calls = nil
 		for _, row := range rows {
 			calls = append(calls, string(check.Must(json.Marshal(row))))

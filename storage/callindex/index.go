@@ -36,7 +36,7 @@ import (
 )
 
 const (
-	formVersion   = 33                    // version of the tables; see migrate.go
+	formVersion   = 34                    // version of the tables; see migrate.go
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -49,7 +49,7 @@ const (
 const writerSettings = `PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY; PRAGMA wal_autocheckpoint = 8192;
 	PRAGMA secure_delete = FAST`
 
-// The tables. words is a full-text index. It has the words of a call, and one token for each of its facets.
+// The tables. words is a full-text index. It has one token for each facet of a call.
 // So for every combination of filters, SQLite can read the calls in order of time and stop at the end of the page.
 //
 // In a B-tree, a key that is a hash puts each new row on a page of its own, which the transaction must then write. So
@@ -75,7 +75,7 @@ CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
 CREATE INDEX calls_request ON calls (request) WHERE request IS NOT NULL;
 CREATE TABLE followups (call INTEGER PRIMARY KEY, followup BLOB NOT NULL); -- the latest of each call, as JSON
 -- No search needs the position of a word. The tokenizer splits only at spaces; see wordsOf.
-CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, prefix='1 2', detail=none,
+CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, detail=none,
 	tokenize="unicode61 categories 'L* N* M* P* S* C*'");
 CREATE TABLE counts ( -- calls of five minutes
 	slot INTEGER, agent TEXT, verdict TEXT, rule TEXT, labels TEXT, audit_rules TEXT, n INTEGER NOT NULL,
@@ -227,14 +227,19 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	return x.transact(ctx, func() error {
-		tables := entrySchema + traceSchema + modelSchema + erasureSchema + schema + versionStatements()
+		tables := entrySchema + traceSchema + modelSchema + erasureSchema + probeSchema + schema + versionStatements()
 		if err := sqlindex.EnsureSchema(ctx, x.write, tables, firstVersion); err != nil {
 			return err
 		}
-		if version, err := readVersion(ctx, x.write); err != nil || version != formVersion {
+
+		statements := ignoreOwnMarks
+		switch version, err := readVersion(ctx, x.write); {
+		case err != nil || version <= firstVersion || version > formVersion:
 			return cmp.Or(err, sqlindex.ErrOtherVersion)
+		case version < formVersion: // it has its checksums already
+			statements = beginConversion + versionStatements() + statements
 		}
-		if _, err := x.write.ExecContext(ctx, ignoreOwnMarks); err != nil {
+		if _, err := x.write.ExecContext(ctx, statements); err != nil {
 			return err
 		}
 		return x.createUnsent(ctx)

@@ -183,7 +183,8 @@ func TestWriter_ChangeUpdatesSearchAndCounts(t *testing.T) {
 		t.Errorf("counted %v; want 17 allowed, 2 denied, 1 waiting", sum)
 	}
 
-	agents, err := x.Agents(t.Context(), wire.CallQuery{Effect: "production"})
+	counted, err := x.Agents(t.Context(), wire.CallQuery{Effect: "production"})
+	agents := counted.Agents
 	if err != nil || len(agents) != 1 || agents[0].AgentID != "ada.agent-0" || agents[0].Denied != 1 {
 		t.Errorf("agents that touched production: %+v, %v; want ada.agent-0 with one denied call", agents, err)
 	}
@@ -205,7 +206,7 @@ func TestWriter_AddsManyCallsWithSameTimestamp(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if agents, err := x.Agents(t.Context(), wire.CallQuery{}); err != nil || len(agents) != 1 || agents[0].Calls != calls {
+	if agents, err := x.Agents(t.Context(), wire.CallQuery{}); err != nil || len(agents.Agents) != 1 || agents.Agents[0].Calls != calls {
 		t.Errorf("the index has %+v (%v), want %d calls", agents, err, calls)
 	}
 }

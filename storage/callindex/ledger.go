@@ -292,8 +292,28 @@ func (w *Writer) nextEntryToIndex(v *fsm.View, size int64) (int64, error) {
 			return next, err
 		}
 	}
+	if unreadable == nil && next > size {
+		if isBehind, err := w.hasLatestCall(v, first, size); err != nil || isBehind {
+			return size, err
+		}
+	}
 
 	return 0, errOtherLedger
+}
+
+// hasLatestCall reports whether a ledger is a part of the index, as it is after a crash, until its node has applied the
+// Raft log again. A restore would have added an entry that the index lacks.
+func (w *Writer) hasLatestCall(v *fsm.View, first, size int64) (bool, error) {
+	for index := size - 1; index >= max(first, size-entriesAtATime); index-- {
+		recorded, err := v.Entry(index)
+		if err != nil {
+			return false, err
+		}
+		if recorded.IsCall() || recorded.Accepted(action.RegionRecover) {
+			return w.findProof(index, fmt.Sprintf("%x", recorded.Envelope.Digest())) != nil, w.err
+		}
+	}
+	return false, nil
 }
 
 func sumOf(v *fsm.View, index int64) (string, error) {
@@ -390,6 +410,10 @@ func (w *Writer) addFollowup(e *entry.Entry) error {
 	followup := calls.FollowupOf(e)
 	if followup == nil {
 		return nil
+	}
+
+	if changesFacets(followup) {
+		w.followed[followup.Call] = true
 	}
 
 	text, err := json.Marshal(followup)

@@ -63,19 +63,17 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 		return w.err
 	}
 
-	was := wordsOf(r)
+	was := wordsOf(r, nil)
 	w.addToCounts(r, -1)
 	change(r)
-	if is := wordsOf(r); is != was {
-		if _, added := w.words[r.Ran]; added {
-			w.words[r.Ran] = is
-		} else {
-			w.replace[r.Ran] = is
-		}
+	if is := wordsOf(r, nil); is != was {
+		w.setWords(r.Ran, is)
+		w.followed[r.Awaits] = true
 	}
 
 	w.flushCalls()
 	w.exec(`INSERT OR REPLACE INTO calls VALUES `+callColumns, w.appendColumns(nil, r)...)
+	w.newProbes = append(w.newProbes, r.Ran, probeOf(r))
 	w.addToCounts(r, 1)
 	return w.err
 }
@@ -90,13 +88,6 @@ func (w *Writer) Join(r, logged *Row) error {
 
 	w.remove(ledger)
 	return w.Change(r, func(r *Row) { r.mergeEntryRow(ledger) })
-}
-
-// readAttachments adds the fields that are in attachments to a row.
-func (x *Index) readAttachments(ctx context.Context, row *Row) error {
-	err := row.ReadAttachments(x.attachmentReader(ctx))
-	row.maskLocalArguments()
-	return err
 }
 
 // maskLocalArguments hides in the arguments what the machine's log hides in its summary. The region has a payment's
@@ -183,6 +174,7 @@ func (r *Row) mergeEntryRow(of *Row) {
 func (w *Writer) remove(r *Row) {
 	w.flushCalls()
 	w.exec(`DELETE FROM calls WHERE number = ?`, r.Number)
+	w.exec(`DELETE FROM probes WHERE ran = ?`, r.Ran)
 	if _, added := w.words[r.Ran]; !added {
 		w.exec(`DELETE FROM words WHERE rowid = ?`, r.Ran)
 	}

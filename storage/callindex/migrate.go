@@ -6,7 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
 
@@ -112,6 +114,35 @@ func (w *Writer) convertFirstVersion() error {
 	if w.queryValue(new(int), `SELECT 1 FROM sqlite_schema WHERE name = 'unsent'`) {
 		w.exec(markTrigger("DELETE", "unsent"))
 	}
-	w.exec(versionStatements())
+	w.exec(beginConversion + versionStatements())
 	return w.err
+}
+
+// cursorUnconverted is the [Row.Ran] below which calls may lack their probes and some facets. It is 0 if none does.
+const (
+	cursorUnconverted = "unconverted"
+	unconvertedBelow  = positionOf + `'` + cursorUnconverted + `')`
+)
+
+// beginConversion makes searches distrust the probes and the new facets. 0.1.0 may have changed any call.
+const beginConversion = `DROP TABLE IF EXISTS probes;` + probeSchema + `INSERT OR REPLACE INTO places
+	SELECT '` + cursorUnconverted + `', coalesce(max(ran) + 1, 0) FROM calls;`
+
+// Convert completes a migration, in short transactions. Until then, searches are right but slow. It leaves the calls
+// as they are, so none is exported again.
+func (x *Index) Convert(ctx context.Context) error {
+	if below, err := x.queryNumber(ctx, `SELECT `+unconvertedBelow); below == 0 {
+		return err
+	}
+
+	return x.inBatches(ctx, func(w *Writer) bool {
+		var lowest int64
+		w.visitRows(func(row *Row, followup *calls.Followup) {
+			lowest = row.Ran
+			w.setWords(row.Ran, wordsOf(row, followup))
+			w.newProbes = append(w.newProbes, row.Ran, probeOf(row))
+		}, `FROM calls c WHERE ran < ? ORDER BY ran DESC LIMIT ?`, w.cursorIndex(cursorUnconverted), entriesAtATime)
+
+		return w.SetCursor(cursorUnconverted, strconv.FormatInt(lowest, 10)) == nil && lowest != 0
+	})
 }

@@ -132,6 +132,7 @@ func (x *Index) deleteCalls(ctx context.Context, condition string, args ...any) 
 		}
 
 		w.exec(`DELETE FROM calls WHERE ran IN (SELECT value FROM json_each(?))`, keys)
+		w.exec(`DELETE FROM probes WHERE ran IN (SELECT value FROM json_each(?))`, keys)
 		w.exec(`DELETE FROM words WHERE rowid IN (SELECT value FROM json_each(?))`, keys)
 
 		// FTS5 only marks a deleted row, until it rewrites the pages with its words.

@@ -8,17 +8,14 @@ import (
 	"unicode"
 
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestList_TokenizerSplitsNoSearchWord: the table has no positions, so a word that SQLite took for two would make a
-// search fail.
-func TestList_TokenizerSplitsNoSearchWord(t *testing.T) {
+func TestList_FindsWordsOfAnyScript(t *testing.T) {
 	var all strings.Builder
 	for r := range unicode.MaxRune {
-		if len(calls.Term{Text: string(r)}.Tokens()) == 1 {
+		if unicode.IsLetter(r) {
 			all.WriteRune(r)
 		}
 	}

@@ -109,7 +109,7 @@ func benchmarkSearches(b *testing.B, doneEvery int) {
 	} {
 		measure("calls/"+name, func() int { return len(check.Must(x.List(ctx, q)).Calls) })
 	}
-	measure("agents", func() int { return len(check.Must(x.Agents(ctx, wire.CallQuery{}))) })
+	measure("agents", func() int { return len(check.Must(x.Agents(ctx, wire.CallQuery{})).Agents) })
 
 	for name, q := range map[string]wire.EntryQuery{
 		"latest":  {Before: math.MaxInt64, Limit: 100},

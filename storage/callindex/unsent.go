@@ -100,16 +100,18 @@ func (x *Index) ListUnsent(ctx context.Context, latestFirst bool, quiet time.Dur
 		return nil, err
 	}
 
-	unsent := make([]Unsent, len(found))
+	rows := make([]*Row, len(found))
 	for i := range found {
-		row, err := found[i].complete()
-		if err != nil {
+		if rows[i], err = found[i].complete(); err != nil {
 			return nil, x.noteDamage(err)
 		}
-		if err := x.readAttachments(ctx, row); err != nil {
-			return nil, err
-		}
+	}
+	if err := x.readAttachments(ctx, rows...); err != nil {
+		return nil, err
+	}
 
+	unsent := make([]Unsent, len(found))
+	for i, row := range rows {
 		calls.Shorten(&row.Call)
 		unsent[i] = Unsent{Call: row.Call, changes: found[i].changes}
 	}

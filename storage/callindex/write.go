@@ -37,15 +37,16 @@ type Writer struct {
 
 	buffers packBuffers
 
-	// The rows that are not written yet. The first three have the arguments for [Writer.insertRows].
-	newCalls, newFollowups, newRuns []any
-	newEntries                      []entryKeys
+	// The rows that are not written yet. The first four have the arguments for [Writer.insertRows].
+	newCalls, newProbes, newFollowups, newRuns []any
+	newEntries                                 []entryKeys
 
 	// words buffers the words of new calls; writing them one by one would be five times slower.
-	words   map[int64]string
-	replace map[int64]string   // changed words of older calls
-	counts  map[countKey]int64 // changes of the counts
-	scores  map[scoreKey]scoreSum
+	words    map[int64]string
+	replace  map[int64]string   // changed words of older calls
+	followed map[int64]bool     // the [calls.Row.Awaits] of calls whose words may lack those of their followup
+	counts   map[countKey]int64 // changes of the counts
+	scores   map[scoreKey]scoreSum
 
 	progress   map[string]*sessionProgress // of the sessions in this transaction
 	cachedSums map[int64][]byte            // see [sumsCache]; may be nil
@@ -78,6 +79,7 @@ func (x *Index) withWriter(ctx context.Context, run func(*Writer) error) error {
 		index:    x,
 		words:    map[int64]string{},
 		replace:  map[int64]string{},
+		followed: map[int64]bool{},
 		counts:   map[countKey]int64{},
 		scores:   map[scoreKey]scoreSum{},
 		progress: map[string]*sessionProgress{},
@@ -96,6 +98,9 @@ func (w *Writer) flushCalls() {
 	w.insertRows(`INSERT OR FAIL INTO calls VALUES %s`, callColumns, w.newCalls)
 	w.newCalls = w.newCalls[:0]
 
+	w.insertRows(`INSERT OR REPLACE INTO probes VALUES %s`, `(?, ?)`, w.newProbes)
+	w.newProbes = w.newProbes[:0]
+
 	w.insertRows(`INSERT OR REPLACE INTO followups VALUES %s`, `(?, ?)`, w.newFollowups)
 	w.newFollowups = w.newFollowups[:0]
 }
@@ -103,6 +108,7 @@ func (w *Writer) flushCalls() {
 // flush writes all that is buffered, at the end of the transaction.
 func (w *Writer) flush() {
 	w.flushCalls()
+	w.addWordsOfFollowups()
 
 	for _, session := range w.progress {
 		w.endRun(session)
@@ -127,6 +133,54 @@ func (w *Writer) flush() {
 			c.agent, c.verdict, c.rule, c.labels, c.auditRules, n)
 	}
 	w.flushScores()
+}
+
+// setWords sets the words of a new or an older call.
+func (w *Writer) setWords(ran int64, words string) {
+	if _, isNew := w.words[ran]; isNew {
+		w.words[ran] = words
+	} else {
+		w.replace[ran] = words
+	}
+}
+
+// addWordsOfFollowups completes the words of the calls in w.followed.
+func (w *Writer) addWordsOfFollowups() {
+	const awaiting = `FROM calls c WHERE entry = ?1 AND awaits = ?1
+		UNION ALL ` + selectRows + `FROM calls c WHERE awaits = ?1 AND awaits != entry`
+
+	delete(w.followed, 0)
+	for awaits := range w.followed {
+		w.visitRows(func(row *Row, followup *calls.Followup) {
+			if changesFacets(followup) {
+				w.setWords(row.Ran, wordsOf(row, followup))
+			}
+		}, awaiting, awaits)
+	}
+}
+
+// visitRows calls visit for each stored row that a query selects, which is like that of [Index.queryRows].
+func (w *Writer) visitRows(visit func(*Row, *calls.Followup), query string, args ...any) {
+	statement := w.prepareStatement(selectRows + query)
+	if w.err != nil {
+		return
+	}
+
+	rows, err := statement.QueryContext(w.ctx, args...)
+	if w.err = err; err != nil {
+		return
+	}
+	defer rows.Close()
+
+	for w.err == nil && rows.Next() {
+		var stored storedRow
+		scanErr := rows.Scan(w.index.rowColumns(&stored)...)
+		followup, err := stored.decodeFollowup()
+		if w.err = cmp.Or(scanErr, err); w.err == nil {
+			visit(&stored.row, followup)
+		}
+	}
+	w.err = cmp.Or(w.err, rows.Err())
 }
 
 func (w *Writer) exec(query string, args ...any) {
@@ -187,9 +241,14 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 
 // insert adds a call that has its keys.
 func (w *Writer) insert(r *Row) {
-	w.words[r.Ran] = wordsOf(r)
+	w.words[r.Ran] = wordsOf(r, nil)
 	w.newCalls = w.appendColumns(w.newCalls, r)
+	w.newProbes = append(w.newProbes, r.Ran, probeOf(r))
 	w.addToCounts(r, 1)
+
+	if isRetry := r.Entry != nil && r.Awaits != *r.Entry; isRetry {
+		w.followed[r.Awaits] = true
+	}
 }
 
 // freeKey returns an unused [Row.Ran] in the millisecond of a call. If that one is full, it takes the next.

@@ -220,7 +220,7 @@ func BenchmarkFollow(b *testing.B) {
 			must(os.Remove(f))
 		}
 		agents, err := c.Calls("").Agents(ctx, wire.CallQuery{Result: "done"}) // waits for a new index
-		if err != nil || len(agents) != 1 || agents[0].Calls != calls {
+		if err != nil || len(agents.Agents) != 1 || agents.Agents[0].Calls != calls {
 			b.Fatalf("the index has %+v (%v), want %d calls with a result", agents, err, calls)
 		}
 	}

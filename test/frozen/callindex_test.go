@@ -145,6 +145,32 @@ func TestCallIndex_SurvivesRollback(t *testing.T) {
 	}
 }
 
+// 0.1.0 writes no probes.
+func TestCallIndex_FindsCallsFromBeforeUpgradeAndRollback(t *testing.T) {
+	path := extractCallIndex(t)
+	for _, step := range []string{`SELECT 1`, `DELETE FROM probes; INSERT OR REPLACE INTO places VALUES ('log', '1 moved')`} {
+		db := openAsFirstRelease(t, path)
+		check.Must(db.ExecContext(t.Context(), step))
+		check.NoError(t, db.Close())
+
+		index := check.Must(callindex.Open(t.Context(), path))
+		check.NoError(t, index.TrackUnsent(t.Context()))
+		all := check.Must(index.List(t.Context(), wire.CallQuery{Limit: wire.PageItemsMax})).Calls
+		for range 2 {
+			for _, call := range all {
+				q := wire.CallQuery{Text: call.AgentID, Session: call.Session, Result: call.Result, Dir: call.Dir}
+				found := check.Must(index.List(t.Context(), q)).Calls
+				if !slices.ContainsFunc(found, func(other wire.Call) bool { return other.ID == call.ID }) {
+					t.Errorf("after %s, %+v does not find the call %s", step, q, call.ID)
+				}
+			}
+			check.NoError(t, index.Convert(t.Context()))
+		}
+		check.Equal(t, check.Must(index.CountUnsent(t.Context())), 0)
+		check.NoError(t, index.Close())
+	}
+}
+
 // 0.1.0 moves the write-ahead log into the database, even if it only reads.
 func TestCallIndex_SurvivesRollbackAfterCrash(t *testing.T) {
 	path := extractCallIndex(t)

@@ -53,6 +53,8 @@ func (r *Row) ReadAttachments(read ReadFunc) error {
 	if _, err := r.ReadConversation(read); err != nil {
 		return err
 	}
+
+	r.Context = format.Truncate(r.Context, listedArgumentsMax)
 	if r.Entry == nil {
 		return nil
 	}
@@ -81,8 +83,8 @@ func (r *Row) ReadAttachments(read ReadFunc) error {
 	return nil
 }
 
-// ReadConversation is like [Row.ReadAttachments] but reads only the conversation and the context. If their attachment
-// is missing, state is [wire.ArgumentsErased] or [wire.ArgumentsUnavailable].
+// ReadConversation is like [Row.ReadAttachments] but reads only the conversation and the whole context. If their
+// attachment is missing, state is [wire.ArgumentsErased] or [wire.ArgumentsUnavailable].
 func (r *Row) ReadConversation(read ReadFunc) (state string, err error) {
 	if r.ConversationSum == nil {
 		return "", nil
@@ -100,7 +102,7 @@ func (r *Row) ReadConversation(read ReadFunc) (state string, err error) {
 	conversation, _ := parseArguments(text) // any other text names no conversation
 	r.Conversation = cmp.Or(SessionKey(conversation.At("name").String()), r.Conversation)
 	if context, given := conversation.Get("context"); given {
-		r.Context = format.Truncate(context.Canonical(), listedArgumentsMax)
+		r.Context = context.Canonical()
 	}
 	return "", nil
 }

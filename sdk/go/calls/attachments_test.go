@@ -49,7 +49,11 @@ func FuzzArguments(f *testing.F) {
 	f.Add(`{"a":1,"a":2}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		row := rowWithInput(t, text)
-		Tokens(&row.Call)
+		sieve := NewSieve(&wire.CallQuery{Text: "*note*"})
+		if HasTerms(&row.Call, ParseTerms("*note*")) && !sieve.Passes(sieve.MarkAttached([]byte(text))) {
+			t.Error("the sieve excludes a match")
+		}
+
 		Shorten(&row.Call)
 		if len(row.Arguments) > listedArgumentsMax+len("…") {
 			t.Errorf("a list has %d bytes of arguments", len(row.Arguments))

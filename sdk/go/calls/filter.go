@@ -23,6 +23,7 @@ func Matches(query *wire.CallQuery, call *wire.Call) bool {
 		{query.Agent, AgentNames(call.AgentID, call.Agent)},
 		{query.Person, []string{call.Person}},
 		{query.Result, []string{call.Result}},
+		{query.LedgerSession, []string{call.Session}},
 		{query.By, []string{call.Approver, call.ApprovedBy}},
 	} {
 		if filter.wanted != "" && !slices.Contains(filter.values, filter.wanted) {
@@ -41,7 +42,12 @@ func Matches(query *wire.CallQuery, call *wire.Call) bool {
 	if query.Tool != "" && !effect.ToolMatches(query.Tool, call.Tool) {
 		return false
 	}
-	return HasEffects(call, query.Effect) && isInPeriod(query, call)
+	return HasEffects(call, query.Effect) && isInPeriod(query, call) && IsInDir(call, query.Dir)
+}
+
+// IsInDir reports whether a call passes [wire.CallQuery.Dir].
+func IsInDir(call *wire.Call, dir string) bool {
+	return dir == "" || (call.Dir != "" && strings.HasPrefix(call.Dir+"/", strings.TrimSuffix(dir, "/")+"/"))
 }
 
 // Verdicts returns the distinct values in [wire.CallQuery.Verdict].

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
@@ -45,23 +44,33 @@ func HasTerms(call *wire.Call, terms []Term) bool {
 		return true
 	}
 
-	var candidates []string
-	for _, value := range searchedValues(call) {
-		value = strings.ToLower(value)
-		candidates = append(candidates, value)
-		for word := range strings.FieldsSeq(value) {
-			_, assigned, _ := strings.Cut(word, "=")
-			candidates = append(candidates, word, trimPunctuation(word), trimPunctuation(assigned))
-		}
+	values := searchedValues(call)
+	for i := range values {
+		values[i] = strings.ToLower(values[i])
 	}
 
 	for _, term := range terms {
 		term.Text = strings.ToLower(term.Text)
-		if !slices.ContainsFunc(candidates, term.matches) {
+		if !slices.ContainsFunc(values, term.isIn) {
 			return false
 		}
 	}
 	return true
+}
+
+// isIn reports whether the term matches a value, or a word of it.
+func (t Term) isIn(value string) bool {
+	if !strings.Contains(value, t.Text) {
+		return false
+	}
+
+	for word := range strings.FieldsSeq(value) {
+		_, assigned, _ := strings.Cut(word, "=")
+		if t.matches(word) || t.matches(trimPunctuation(word)) || t.matches(trimPunctuation(assigned)) {
+			return true
+		}
+	}
+	return t.matches(value)
 }
 
 func (t Term) matches(text string) bool {
@@ -139,26 +148,4 @@ func appendScalars(texts []string, value pci.Value) []string {
 		texts = append(texts, scalarText(value))
 	}
 	return texts
-}
-
-// Tokens returns the runs of letters and digits in the values of a call. An index can use them as a prefilter.
-func Tokens(call *wire.Call) (tokens []string) {
-	for _, value := range searchedValues(call) {
-		tokens = slices.AppendSeq(tokens, strings.FieldsFuncSeq(value, isSeparator))
-	}
-	return tokens
-}
-
-// Tokens returns what is among the [Tokens] of every call that the term matches. With IsOpenEnd, the last one may only
-// be the beginning of a token.
-func (t Term) Tokens() []string {
-	tokens := strings.FieldsFunc(t.Text, isSeparator)
-	if t.IsOpenStart && len(tokens) > 0 {
-		return tokens[1:] // the first may be the end of a longer token
-	}
-	return tokens
-}
-
-func isSeparator(r rune) bool {
-	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
 }

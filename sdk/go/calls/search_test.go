@@ -1,7 +1,6 @@
 package calls_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -69,34 +68,51 @@ func TestHasTerms_FindsArgumentsInLocalLine(t *testing.T) {
 	}
 }
 
-func TestTermTokens_ExcludeNoMatch(t *testing.T) {
-	matches := 0
+func TestSieve_ExcludesNoMatch(t *testing.T) {
+	parts := []string{
+		"a", "B", "k", "i", "1", "41", "e", "-", ".", "@", " ", "=", "/", "é", "É", "\u212a", "İ", `\"`, `\\`, `\/`, `\n`,
+		`\u0041`, `\u00c9`, `\u212A`, `\u0130`, `\u005c`, `\u0025`, `\u0022`, `\ud801\udc00`, `u0041`, `\\u0042`, `\\x41`, `\\101`,
+		`\\U00000041`, `\\xc4\\xb0`, `\\303\\251`, "%", "%41", "%40", "%2D", "%C3%A9", "%E2%84%AA",
+	}
+	numbers := []string{"1", "1e3", "1E+3", "1.50", "-0", "0.0000001", "0.29999999999999999", "1.5e-7", "12e0", "-1e2", " 10.0"}
+
+	matches, excluded := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
-		command := rapid.StringMatching(`[ab1_.*"(= ]{1,12}`).Draw(t, "command")
-		start := rapid.IntRange(0, len(command)-1).Draw(t, "start")
-		part := command[start:rapid.IntRange(start+1, len(command)).Draw(t, "end")]
-		form := rapid.SampledFrom([]string{"X", "*X", "X*", "*X*", `"X"`, `"*X*"`}).Draw(t, "form")
+		value := strings.Join(rapid.SliceOfN(rapid.SampledFrom(parts), 1, 6).Draw(t, "parts"), "")
+		number := rapid.SampledFrom(numbers).Draw(t, "number")
+		form := rapid.SampledFrom([]string{`{"v":"X"}`, `{"v":"\"X\""}`, `{"command":"X"}`, `{"n":N}`, `X`, `"X" x`}).Draw(t, "form")
+		text := strings.NewReplacer("X", value, "N", number).Replace(form)
 
-		call := &wire.Call{Command: command}
-		terms := calls.ParseTerms(strings.Replace(form, "X", part, 1))
-		if !calls.HasTerms(call, terms) {
-			return
+		row := &calls.Row{Call: wire.Call{Entry: new(int64(1)), Tool: "Bash"}, InputSum: []byte{1}}
+		own := calls.SearchedText(&row.Call)
+		if err := row.ReadArguments(func(*calls.Ref) (string, bool, error) { return text, false, nil }); err != nil {
+			t.Fatal(err)
 		}
-		matches++
 
-		for _, term := range terms {
-			tokens := term.Tokens()
-			for i, wanted := range tokens {
-				isPrefix := term.IsOpenEnd && i == len(tokens)-1
-				has := func(token string) bool { return token == wanted || (isPrefix && strings.HasPrefix(token, wanted)) }
-				if !slices.ContainsFunc(calls.Tokens(call), has) {
-					t.Fatalf("%+v matches %q, which lacks the token %q", term, command, wanted)
+		// Try each short part of each value that a search sees.
+		end := rapid.SampledFrom([]string{`*"`, `"`}).Draw(t, "end")
+		seen := []rune(calls.SearchedText(&row.Call) + "zz")
+		for from := range seen {
+			for to := from + 1; to <= min(from+5, len(seen)); to++ {
+				query := &wire.CallQuery{Text: `"*` + string(seen[from:to]) + end}
+				sieve := calls.NewSieve(query)
+				passes := sieve.Passes(sieve.MarkSearched([]byte(own)) | sieve.MarkAttached([]byte(text)))
+
+				switch {
+				case !calls.HasTerms(&row.Call, calls.ParseTerms(query.Text)):
+					if !passes {
+						excluded++
+					}
+				case passes:
+					matches++
+				default:
+					t.Fatalf("%s matches %s, but the sieve excludes it", query.Text, text)
 				}
 			}
 		}
 	})
 
-	if matches == 0 {
-		t.Error("no search has matched")
+	if matches == 0 || excluded == 0 {
+		t.Errorf("%d searches have matched, and %d were excluded", matches, excluded)
 	}
 }

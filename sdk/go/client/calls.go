@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,10 +17,16 @@ import (
 
 // callQueryValues returns the query parameters for the HTTP API.
 func callQueryValues(q wire.CallQuery) url.Values {
+	order := ""
+	if q.ByTime {
+		order = "time"
+	}
+
 	return query(
+		"order", order,
 		"agent", q.Agent, "person", q.Person, "verdict", q.Verdict, "effect", q.Effect, "by", q.By,
 		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
-		"since", timeParam(q.Since), "until", timeParam(q.Until),
+		"since", timeParam(q.Since), "until", timeParam(q.Until), "ledger_session", q.LedgerSession,
 		"before", intParam(q.Before), "after", intParam(q.After), "limit", intParam(q.Limit),
 	)
 }
@@ -45,11 +52,19 @@ func (c *Client) Calls(token string) *Calls { return &Calls{c, token} }
 
 // List returns the calls that match q.
 func (c *Calls) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
-	return read[wire.CallPage](ctx, c.client, "list calls", request{
-		path:  "/v1/calls",
-		query: callQueryValues(q),
-		token: c.token,
-	})
+	list := request{path: "/v1/calls", query: callQueryValues(q), token: c.token}
+	page, err := read[wire.CallPage](ctx, c.client, "list calls", list)
+	if isBadRequest(err) && (q.ByTime || (q.LedgerSession != "" && q.Session == "")) {
+		q.Session, q.LedgerSession, q.ByTime = cmp.Or(q.Session, q.LedgerSession), "", false
+		return c.List(ctx, q)
+	}
+	return page, err
+}
+
+// isBadRequest reports whether a node has refused a request, as one of an earlier release does with a new parameter.
+func isBadRequest(err error) bool {
+	problem, responded := errors.AsType[*wire.Problem](err)
+	return responded && problem.Status == http.StatusBadRequest
 }
 
 // Get returns the call identified by id: the index of any of its entries, the name of its request, or a prefix of its
@@ -59,21 +74,32 @@ func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
 	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/calls/" + escape(id), token: c.token})
 }
 
-// Agents returns the agents whose calls match q, in descending order of call count. Only the latest 100,000 calls are
-// counted.
-func (c *Calls) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error) {
-	a, err := read[struct{ Agents []wire.AgentCalls }](ctx, c.client, "count calls by agent", request{
+// Agents returns the agents whose calls match q.
+func (c *Calls) Agents(ctx context.Context, q wire.CallQuery) (*wire.CallingAgents, error) {
+	return read[wire.CallingAgents](ctx, c.client, "count calls by agent", request{
 		path:  "/v1/calls/agents",
 		query: callQueryValues(q),
 		token: c.token,
 	})
-	return a.Agents, err
 }
 
 // Counts returns call counts between since and until. The step must be a multiple of 5 minutes.
 func (c *Calls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	a, err := read[struct{ Counts []wire.CallCount }](ctx, c.client, "count calls",
 		c.timeSeriesRequest("/v1/calls/counts", since, until, step))
+	return a.Counts, err
+}
+
+// VerdictCounts is like [Calls.Counts], but only the times and the verdicts of its counts are certain to be set.
+func (c *Calls) VerdictCounts(
+	ctx context.Context, since, until time.Time, step time.Duration,
+) ([]wire.CallCount, error) {
+	count := c.timeSeriesRequest("/v1/calls/counts", since, until, step)
+	count.query.Set("group", "verdict")
+	a, err := read[struct{ Counts []wire.CallCount }](ctx, c.client, "count calls", count)
+	if isBadRequest(err) {
+		return c.Counts(ctx, since, until, step)
+	}
 	return a.Counts, err
 }
 

@@ -56,3 +56,23 @@ func TestAwaitIndex(t *testing.T) {
 		})
 	}
 }
+
+// A node of 0.1.0 refuses each parameter that it does not know.
+func TestCalls_WorkWithFirstRelease(t *testing.T) {
+	s := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+		if q := r.URL.Query(); q.Has("ledger_session") || q.Has("order") || q.Has("group") {
+			return problemResponse(http.StatusBadRequest), nil
+		}
+		return newResponse(http.StatusOK, wire.MediaJSON, `{"calls":[{"id":"7"}],"counts":[{"calls":1}]}`), nil
+	}}
+	calls := newClient(t, s, client.Config{}).Calls("")
+
+	for want, q := range map[string]wire.CallQuery{
+		"/v1/calls?session=s1": {LedgerSession: "s1"},
+		"/v1/calls?after=1":    {After: 1, ByTime: true},
+	} {
+		check.Equal(t, len(check.Must(calls.List(t.Context(), q)).Calls), 1)
+		check.Equal(t, s.requests[len(s.requests)-1].path, want)
+	}
+	check.Equal(t, len(check.Must(calls.VerdictCounts(t.Context(), time.Now(), time.Now(), time.Hour))), 1)
+}

@@ -32,6 +32,10 @@ type Printer struct {
 
 	ofRegion     bool // the table has the columns for the calls of a region
 	hasApprovals bool // it has the column APPROVAL
+
+	// For [Printer.NoteMissing].
+	lastID, changedID string
+	unchecked         map[string]int // by [wire.Call.Unchecked]
 }
 
 // NewPrinter returns a printer for the standard output of a command.
@@ -71,6 +75,7 @@ func (p *Printer) List(calls ...wire.Call) error {
 			cells = append(cells, column.text)
 		}
 		p.Table.Add(cells...)
+		p.noteCall(&calls[i])
 	}
 
 	if first {
@@ -79,6 +84,20 @@ func (p *Printer) List(calls ...wire.Call) error {
 
 	_, err := io.WriteString(p.Out, p.Table.Text())
 	return err
+}
+
+func (p *Printer) noteCall(call *wire.Call) {
+	p.lastID = call.ID
+	if call.Changed {
+		p.changedID = cmp.Or(p.changedID, call.ID)
+	}
+
+	if p.unchecked == nil {
+		p.unchecked = map[string]int{}
+	}
+	if call.Unchecked != "" {
+		p.unchecked[call.Unchecked]++
+	}
 }
 
 // cell is a column's name with its text for one call.
@@ -156,46 +175,37 @@ func (p *Printer) addHeader(calls []wire.Call) {
 }
 
 // NoteMissing says what the table does not show.
-func (p *Printer) NoteMissing(cmd *cobra.Command, calls []wire.Call) {
-	if p.json != nil {
-		return
-	}
-
-	details := func(c *wire.Call) string {
-		return "`" + suggest.WithFlags(cmd, "bizra log show "+format.Shell(terminal.Escape(c.ID))) + "`"
+func (p *Printer) NoteMissing(cmd *cobra.Command) {
+	details := func(id string) string {
+		return "`" + suggest.WithFlags(cmd, "bizra log show "+format.Shell(terminal.Escape(id))) + "`"
 	}
 	if len(p.Table.Same) > 0 {
 		cli.Note(cmd, "In all rows: %s.", strings.Join(p.Table.Same, ", "))
 	}
 	if len(p.Table.Omitted) > 0 {
 		cli.Note(cmd, "Not enough room for %s: run %s to see the full details of a call.",
-			strings.Join(p.Table.Omitted, ", "), details(&calls[len(calls)-1]))
+			strings.Join(p.Table.Omitted, ", "), details(p.lastID))
 	}
-	if i := slices.IndexFunc(calls, func(c wire.Call) bool { return c.Changed }); i >= 0 {
+	if p.changedID != "" {
 		cli.Note(cmd,
 			"This machine's log was CHANGED: run %s to compare a call with its signed proof, or `bizra doctor` to "+
 				"check all calls.",
-			details(&calls[i]))
+			details(p.changedID))
 	}
 
-	unchecked := map[string]int{}
-	for i := range calls {
-		unchecked[calls[i].Unchecked]++
-	}
-	delete(unchecked, "")
-	for _, reason := range slices.Sorted(maps.Keys(unchecked)) {
-		count := format.Count(unchecked[reason], "call was", "calls were")
+	for _, reason := range slices.Sorted(maps.Keys(p.unchecked)) {
+		count := format.Count(p.unchecked[reason], "call was", "calls were")
 		cli.Note(cmd, "%s not checked for changes: %s.", count, reason)
 	}
 }
 
 // Follow prints new calls until the user presses Ctrl-C.
-func (p *Printer) Follow(cmd *cobra.Command, from Source, q wire.CallQuery, filter *calllog.Filter) error {
+func (p *Printer) Follow(cmd *cobra.Command, from Source, q wire.CallQuery) error {
 	onCall := func(c wire.Call) error { return p.List(c) }
 	onRestore := func(r *wire.Restored) {
 		cli.Note(cmd, "RESTORED: %v", r)
 	}
-	return calllog.Follow(cmd.Context(), from, q, filter, onCall, onRestore)
+	return calllog.Follow(cmd.Context(), from, q, onCall, onRestore)
 }
 
 const dirShownMax = 20

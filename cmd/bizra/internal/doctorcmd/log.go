@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -31,6 +32,8 @@ func checkLog(cmd *cobra.Command, dir homedir.Dir) wire.Finding {
 
 	ctx, cancel := cli.WithTimeout(cmd, doctorTimeout)
 	defer cancel()
+	defer terminal.ShowWaiting(cmd.ErrOrStderr(), "comparing the log with the ledger")()
+
 	same, differ, err := callview.LocalLog(cmd, home).Compare(ctx)
 	p, ok := errors.AsType[*wire.Problem](err)
 	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)

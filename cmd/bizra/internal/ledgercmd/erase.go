@@ -215,8 +215,17 @@ func (opts *eraseOptions) findCopies(
 
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "searching the ledger", terminal.SizeUnknown, false)
 	defer bar.Finish()
+
+	// Only the search of a pruned ledger knows its size.
+	stopWaiting := terminal.ShowWaiting(cmd.ErrOrStderr(), "searching")
+	defer stopWaiting()
+	progress := func(done, total int64) {
+		stopWaiting()
+		bar.SetTotal(done, total)
+	}
+
 	opts.selected = conversations{}
-	finder := operate.CopyFinder{Region: region, Progress: bar.SetTotal, OnCall: opts.selected.add}
+	finder := operate.CopyFinder{Region: region, Progress: progress, OnCall: opts.selected.add}
 
 	switch {
 	case opts.call != "":

@@ -10,7 +10,9 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -82,73 +84,92 @@ func (opts *logOptions) checkFlags() error {
 		return usage.Errorf("invalid -n %d: must be 0 or greater", opts.limit)
 	}
 
-	_, err := opts.newLogFilter()
-	return err
-}
-
-func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
-	if opts.dir != "" {
-		if opts.WantsRegion() {
-			return f, usage.Errorf("--dir cannot be used with a region, which does not index directories: to search " +
-				"the local log of a workstation, use --context none, without --node or BIZRA_NODE")
-		}
-		f.Dir, err = filepath.Abs(opts.dir)
+	if opts.dir != "" && opts.WantsRegion() {
+		return usage.Errorf("--dir cannot be used with a region, which does not index directories: to search " +
+			"the local log of a workstation, use --context none, without --node or BIZRA_NODE")
 	}
-
-	return f, err
+	return nil
 }
 
 func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string) error {
 	query, err := opts.Query(cmd, from)
-	if err != nil {
-		return err
+	if err == nil && opts.dir != "" {
+		query.Dir, err = filepath.Abs(opts.dir)
 	}
-
-	filter, err := opts.newLogFilter()
 	if err != nil {
 		return err
 	}
 
 	opts.NoteSource(cmd)
-	chosen, more, firstEntry, err := calllog.Latest(cmd.Context(), from, query, &filter, opts.limit)
-	if err != nil {
+	list := &listing{cmd: cmd, from: from, printer: callview.NewPrinter(cmd)}
+	list.printer.Table.Grows = opts.follow
+	if err := list.printSelected(query, opts.limit); err != nil {
 		return err
 	}
 
 	switch {
-	case len(chosen) == 0 && !cli.WantsJSON(cmd):
+	case list.highest == 0 && !cli.WantsJSON(cmd):
 		if err := callview.NoteNoCalls(cmd, from); err != nil || !opts.follow {
 			return err
 		}
-	case firstEntry > 0 && !more:
-		cli.Note(cmd, "Calls before entry %d are pruned and were not searched.", firstEntry)
+	case list.last.FirstEntry > 0 && !list.last.HasMore:
+		cli.Note(cmd, "Calls before entry %d are pruned and were not searched.", list.last.FirstEntry)
 	}
 
-	if l, ok := from.(*calllog.Log); ok {
-		l.Check(cmd.Context(), chosen)
-	}
-
-	printer := callview.NewPrinter(cmd)
-	printer.Table.Grows = opts.follow
-	if err := printer.List(chosen...); err != nil {
-		return err
-	}
-
-	printer.NoteMissing(cmd, chosen)
+	list.printer.NoteMissing(cmd)
 	opts.noteWasted(cmd, from, query.Session)
-	if more && !cli.WantsJSON(cmd) {
+	if list.last.HasMore && !cli.WantsJSON(cmd) {
 		cli.Note(cmd, "Showing the latest %d; use `-n 0` to show all.", opts.limit)
 	}
 	if !opts.follow {
 		return nil
 	}
 
-	// Continue after the highest number. The call that ran last need not be the one that arrived last.
-	query.After = 1
-	for i := range chosen {
-		query.After = max(query.After, chosen[i].Number)
+	query.After = max(list.highest, 1)
+	return list.printer.Follow(cmd, from, query)
+}
+
+// listing prints the calls that exist when the command begins.
+type listing struct {
+	cmd     *cobra.Command
+	from    callview.Source
+	printer *callview.Printer
+
+	last    *calllog.Selection
+	highest int64 // of their numbers; the call that ran last need not be the one that arrived last
+}
+
+// printSelected prints the latest calls of a query, or all if limit is 0.
+func (l *listing) printSelected(query wire.CallQuery, limit int) error {
+	stopWaiting := terminal.ShowWaiting(l.cmd.ErrOrStderr(), "searching")
+	defer stopWaiting()
+
+	if limit == 0 {
+		return calllog.All(l.cmd.Context(), l.from, query, func(part *calllog.Selection) error {
+			stopWaiting()
+			l.printer.Table.Grows = l.printer.Table.Grows || part.HasMore
+			return l.printPart(part)
+		})
 	}
-	return printer.Follow(cmd, from, query, &filter)
+
+	latest, err := calllog.Latest(l.cmd.Context(), l.from, query, limit)
+	if err != nil {
+		return err
+	}
+	stopWaiting()
+	return l.printPart(latest)
+}
+
+func (l *listing) printPart(part *calllog.Selection) error {
+	l.last = part
+	for i := range part.Calls {
+		l.highest = max(l.highest, part.Calls[i].Number)
+	}
+
+	if local, isLocal := l.from.(*calllog.Log); isLocal {
+		local.Check(l.cmd.Context(), part.Calls)
+	}
+	return l.printer.List(part.Calls...)
 }
 
 func (opts *logOptions) noteWasted(cmd *cobra.Command, from callview.Source, session string) {

@@ -226,8 +226,9 @@ func checkOtherQueries(t *testing.T, log *calllog.Log) {
 	ctx := t.Context()
 	since := time.Now().Add(-time.Hour)
 	until := time.Now().Add(time.Hour)
-	if agents, err := log.Agents(ctx, wire.CallQuery{Text: "secrets"}); err != nil || len(agents) != 1 || agents[0].Calls != 1 {
-		t.Errorf("the agents are %+v (%v), want one with one call", agents, err)
+	found := check.Must(log.Agents(ctx, wire.CallQuery{Text: "secrets"}))
+	if len(found.Agents) != 1 || found.Agents[0].Calls != 1 || !found.Complete {
+		t.Errorf("the agents are %+v, want exactly one with one call", found)
 	}
 	if counts, err := log.Counts(ctx, since, until, time.Hour); err != nil || len(counts) == 0 {
 		t.Errorf("the counts are %+v (%v), want the call", counts, err)

@@ -3,6 +3,7 @@ package terminal
 import (
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
@@ -77,4 +78,25 @@ func (p *Progress) Finish() {
 		_ = p.bar.Finish()
 		p.bar = nil
 	}
+}
+
+// ShowWaiting shows a spinner and the elapsed time for work without a known size, until stop is first called.
+func ShowWaiting(w io.Writer, what string) (stop func()) {
+	progress := NewProgress(w, what, SizeUnknown, false)
+	done := make(chan struct{})
+
+	var spinner sync.WaitGroup
+	spinner.Go(func() {
+		select {
+		case <-done:
+		case <-time.After(progressDelay):
+			if progress.out != nil {
+				bar := progressbar.NewOptions(SizeUnknown, progressbar.OptionSetWriter(progress.out),
+					progressbar.OptionSetDescription(what), progressbar.OptionClearOnFinish())
+				<-done
+				_ = bar.Finish() // errors of the terminal do not matter
+			}
+		}
+	})
+	return sync.OnceFunc(func() { close(done); spinner.Wait() })
 }

@@ -15,12 +15,13 @@ import (
 
 // The values of [Query.Kind]. Each names a method of [Log].
 const (
-	kindList   = "list"
-	kindGet    = "get"
-	kindAgents = "agents"
-	kindCounts = "counts"
-	kindScores = "scores"
-	kindUnsent = "unsent"
+	kindList     = "list"
+	kindGet      = "get"
+	kindAgents   = "agents"
+	kindCounts   = "counts"
+	kindVerdicts = "verdicts"
+	kindScores   = "scores"
+	kindUnsent   = "unsent"
 )
 
 // Query is a question to the index.
@@ -33,9 +34,9 @@ type Query struct {
 
 // Response is the response to a [Query]. Only the field for its kind is set.
 type Response struct {
-	Page   wire.CallPage        `json:"page,omitzero"`
-	Call   wire.Call            `json:"call,omitzero"`
-	Agents []wire.AgentCalls    `json:"agents,omitempty"`
+	Page wire.CallPage `json:"page,omitzero"`
+	Call wire.Call     `json:"call,omitzero"`
+	wire.CallingAgents
 	Counts []wire.CallCount     `json:"counts,omitempty"`
 	Scores []wire.AverageScores `json:"scores,omitempty"`
 	Unsent int64                `json:"unsent,omitempty"`
@@ -95,9 +96,11 @@ func search(ctx context.Context, index *callindex.Index, query *Query) (response
 	case kindGet:
 		response.Call, err = valueOf(index.Get(ctx, query.ID))
 	case kindAgents:
-		response.Agents, err = index.Agents(ctx, query.Calls)
+		response.CallingAgents, err = valueOf(index.Agents(ctx, query.Calls))
 	case kindCounts:
 		response.Counts, err = index.Counts(ctx, query.Calls.Since, query.Calls.Until, query.Step)
+	case kindVerdicts:
+		response.Counts, err = index.VerdictCounts(ctx, query.Calls.Since, query.Calls.Until, query.Step)
 	case kindScores:
 		response.Scores, err = index.Scores(ctx, query.Calls.Since, query.Calls.Until, query.Step)
 	case kindUnsent:

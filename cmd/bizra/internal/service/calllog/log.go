@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -27,6 +29,9 @@ func (l *Log) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error
 	if err != nil {
 		return nil, err
 	}
+
+	// A service that was started before an upgrade ignores this filter.
+	a.Page.Calls = slices.DeleteFunc(a.Page.Calls, func(c wire.Call) bool { return !calls.IsInDir(&c, q.Dir) })
 	for i := range a.Page.Calls {
 		renameEntryID(&a.Page.Calls[i])
 	}
@@ -76,14 +81,20 @@ func (l *Log) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 }
 
 // Agents lists the agents whose calls a query selects.
-func (l *Log) Agents(ctx context.Context, q wire.CallQuery) ([]wire.AgentCalls, error) {
+func (l *Log) Agents(ctx context.Context, q wire.CallQuery) (*wire.CallingAgents, error) {
 	a, err := l.runQuery(ctx, &Query{Kind: kindAgents, Calls: q})
-	return a.Agents, err
+	return &a.CallingAgents, err
 }
 
 // Counts counts the calls between two times; see [callindex.Index.Counts].
 func (l *Log) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	a, err := l.runQuery(ctx, &Query{Kind: kindCounts, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
+	return a.Counts, err
+}
+
+// VerdictCounts is [Log.Counts] by time and verdict only.
+func (l *Log) VerdictCounts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
+	a, err := l.runQuery(ctx, &Query{Kind: kindVerdicts, Calls: wire.CallQuery{Since: since, Until: until}, Step: step})
 	return a.Counts, err
 }
 

@@ -3,7 +3,6 @@ package calllog
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
@@ -16,41 +15,56 @@ type Source interface {
 	List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error)
 }
 
-// Filter selects calls by criteria that the index does not support. The zero value selects all.
-type Filter struct {
-	Dir string // the call ran in this directory or below it
+// Selection is a part of the calls that a query selects.
+type Selection struct {
+	Calls      []wire.Call // oldest first
+	HasMore    bool        // the query selects others too
+	FirstEntry int64       // the source has pruned the calls before it
 }
 
-// Selects reports whether a call passes the filter.
-func (f *Filter) Selects(c *wire.Call) bool {
-	return f.Dir == "" || c.Dir == f.Dir || strings.HasPrefix(c.Dir, strings.TrimSuffix(f.Dir, "/")+"/")
+// Latest returns the latest count calls that a query selects.
+func Latest(ctx context.Context, from Source, q wire.CallQuery, count int) (*Selection, error) {
+	var chosen []wire.Call
+	for {
+		q.Limit = min(count+1-len(chosen), wire.PageItemsMax)
+		page, err := from.List(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+
+		chosen = append(chosen, page.Calls...)
+		hasMore := len(chosen) > count
+		if q.Before = page.Next; hasMore || q.Before == 0 {
+			chosen = chosen[:min(len(chosen), count)]
+			slices.Reverse(chosen)
+			return &Selection{Calls: chosen, HasMore: hasMore, FirstEntry: page.FirstEntry}, nil
+		}
+	}
 }
 
-// Latest returns the latest selected calls, oldest first. It returns at most last calls, or all if last is 0.
-// more reports whether there are others. The source has pruned the calls before firstEntry.
-func Latest(
-	ctx context.Context, from Source, q wire.CallQuery, filter *Filter, last int,
-) (chosen []wire.Call, more bool, firstEntry int64, err error) {
-	q.Limit = wire.PageItemsMax
+const selectedMax = 10 * wire.PageItemsMax // calls that [All] holds at a time
+
+// All passes all calls that a query selects to each, oldest first, in at least one part.
+func All(ctx context.Context, from Source, q wire.CallQuery, each func(*Selection) error) error {
+	q.Limit, q.After, q.ByTime = wire.PageItemsMax, 1, true
+
+	var chosen []wire.Call
 	for {
 		page, err := from.List(ctx, q)
 		if err != nil {
-			return nil, false, 0, err
+			return err
 		}
 
-		chosen = append(chosen, slices.DeleteFunc(page.Calls, func(c wire.Call) bool {
-			return !filter.Selects(&c)
-		})...)
-		more = last > 0 && len(chosen) > last
-		if more {
-			chosen = chosen[:last]
+		chosen = append(chosen, page.Calls...)
+		if q.After = page.Next; q.After != 0 && len(chosen) < selectedMax {
+			continue
 		}
 
-		q.Before = page.Next
-		if more || q.Before == 0 {
-			slices.Reverse(chosen)
-			return chosen, more, page.FirstEntry, nil
+		part := &Selection{Calls: chosen, HasMore: q.After != 0, FirstEntry: page.FirstEntry}
+		if err := each(part); err != nil || !part.HasMore {
+			return err
 		}
+		chosen = chosen[:0]
 	}
 }
 
@@ -62,7 +76,6 @@ func Follow(
 	ctx context.Context,
 	from Source,
 	query wire.CallQuery,
-	filter *Filter,
 	each func(wire.Call) error,
 	restored func(*wire.Restored),
 ) error {
@@ -77,9 +90,6 @@ func Follow(
 
 		for _, call := range page.Calls {
 			query.After = call.Number
-			if !filter.Selects(&call) {
-				continue
-			}
 			if err := each(call); err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // scriptedPages is a source that gives its responses in order.
@@ -30,4 +31,19 @@ func TestLastKept_WaitsForLaggingIndex(t *testing.T) {
 			t.Errorf("got call %d (%v), want 7, the newest of the complete index", got, err)
 		}
 	})
+}
+
+func TestAll_HoldsOnlySomePages(t *testing.T) {
+	const pages = 35
+	source := make(scriptedPages, pages)
+	for i := range source {
+		source[i] = wire.CallPage{Calls: make([]wire.Call, wire.PageItemsMax), Next: int64(pages - 1 - i)}
+	}
+
+	var parts []int
+	check.NoError(t, All(t.Context(), &source, wire.CallQuery{}, func(part *Selection) error {
+		parts = append(parts, len(part.Calls)/wire.PageItemsMax)
+		return nil
+	}))
+	check.Equal(t, parts, []int{10, 10, 10, 5})
 }

@@ -1,0 +1,204 @@
+package calls
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/hex"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Sieve rules calls out of a search by the bytes of their texts, without parsing them. It never rules out a call that
+// [HasTerms] and [Row.MatchesSession] select. It is not safe for concurrent use.
+//
+// It looks for the pieces of a term that no encoding changes. A text in which an escape could hide one passes.
+type Sieve struct {
+	needles []needle
+	all     Marks
+
+	lower, decoded []byte // buffers
+}
+
+// Marks has a bit for each condition of a search that a text may meet.
+type Marks uint64
+
+// needle is one way to meet a condition: a text has all of these pieces.
+type needle struct {
+	pieces [][]byte
+	last   []byte // the piece that no letter or digit may follow; nil if there is none
+	mark   Marks
+}
+
+// NewSieve returns the sieve for the text and the session of a query, or nil if it has neither.
+func NewSieve(query *wire.CallQuery) *Sieve {
+	sieve := &Sieve{}
+	if query.Session != "" {
+		sieve.add(Term{Text: SessionKey(query.Session)}, Term{Text: wire.HashedName(query.Session)})
+	}
+	for _, term := range ParseTerms(query.Text) {
+		sieve.add(term)
+	}
+
+	if sieve.all == 0 {
+		return nil
+	}
+	return sieve
+}
+
+// add adds a condition that any of the terms meets. Those after the 64th have no bit, and rule nothing out.
+func (s *Sieve) add(terms ...Term) {
+	mark := s.all + 1
+	s.all |= mark
+
+	for _, term := range terms {
+		text := bytes.ToLower([]byte(term.Text))
+		wanted := needle{pieces: bytes.FieldsFunc(text, endsPiece), mark: mark}
+		if last := len(wanted.pieces) - 1; last >= 0 && !term.IsOpenEnd && bytes.HasSuffix(text, wanted.pieces[last]) {
+			wanted.last = wanted.pieces[last]
+		}
+
+		// The longest piece rules out the most.
+		slices.SortStableFunc(wanted.pieces, func(a, b []byte) int { return len(b) - len(a) })
+		s.needles = append(s.needles, wanted)
+	}
+}
+
+func (n *needle) isIn(lower []byte) bool {
+	for _, piece := range n.pieces {
+		if !bytes.Contains(lower, piece) {
+			return false
+		}
+	}
+
+	for n.last != nil {
+		at := bytes.Index(lower, n.last)
+		if at < 0 {
+			return false
+		}
+		if end := at + len(n.last); end == len(lower) || !isLowerOrDigit(lower[end]) {
+			break
+		}
+		lower = lower[at+1:]
+	}
+	return true
+}
+
+func isLowerOrDigit(char byte) bool {
+	return ('a' <= char && char <= 'z') || ('0' <= char && char <= '9')
+}
+
+// endsPiece reports whether a character may be escaped in usual texts, or is added when a text is truncated.
+func endsPiece(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r) && !strings.ContainsRune("-_.", r)
+}
+
+// SearchedText returns the text of a call for [Sieve.MarkSearched]. It covers all but the attachments.
+func SearchedText(call *wire.Call) string {
+	var text strings.Builder
+	for _, value := range append(searchedValues(call), call.Session, call.Conversation) {
+		// Many values are empty, and the name of an agent is usually the end of its ID.
+		if line := strings.ToLower(value) + "\n"; !strings.HasSuffix(text.String(), line) {
+			text.WriteString(line)
+		}
+	}
+	return text.String()
+}
+
+// Passes reports whether a call may match, given the union of the marks of its texts.
+func (s *Sieve) Passes(marks Marks) bool { return marks == s.all }
+
+// MarkSearched returns the conditions that a result of [SearchedText] may meet.
+func (s *Sieve) MarkSearched(text []byte) (marks Marks) {
+	for i := range s.needles {
+		if s.needles[i].isIn(text) {
+			marks |= s.needles[i].mark
+		}
+	}
+	return marks
+}
+
+// MarkAttached returns the conditions that the text of an attachment may meet.
+func (s *Sieve) MarkAttached(text []byte) Marks {
+	marks := s.MarkSearched(s.toLower(text))
+	if !hasNumericEscape(text) {
+		return marks
+	}
+
+	// A search also unquotes the strings inside a value, so an escape that remains may hide anything.
+	s.decoded = appendUnescaped(s.decoded[:0], text)
+	if hasNumericEscape(s.decoded) {
+		return s.all
+	}
+	return marks | s.MarkSearched(s.toLower(s.decoded))
+}
+
+// toLower is [bytes.ToLower]. For ASCII, it allocates nothing, and converts eight bytes at a time.
+func (s *Sieve) toLower(text []byte) []byte {
+	const each, high = 0x0101010101010101, 0x8080808080808080
+
+	s.lower = append(append(s.lower[:0], text...), make([]byte, 7)...)
+	for rest := s.lower; len(rest) >= 8; rest = rest[8:] {
+		word := binary.LittleEndian.Uint64(rest)
+		if word&high != 0 {
+			return bytes.ToLower(text)
+		}
+		isUpper := (word + (0x80-'A')*each) &^ (word + (0x7f-'Z')*each) & high
+		binary.LittleEndian.PutUint64(rest, word|isUpper>>2)
+	}
+	return s.lower[:len(text)]
+}
+
+// hasNumericEscape reports whether a text may have an escape of JSON or Go for a letter or a digit.
+func hasNumericEscape(text []byte) bool {
+	for {
+		at := bytes.IndexByte(text, '\\')
+		if at < 0 || at+2 >= len(text) {
+			return false
+		}
+
+		switch text = text[at+1:]; text[0] {
+		case 'u', 'U', 'x', '0', '1', '2', '3':
+			if strings.IndexByte("0123456789abcdefABCDEF", text[1]) >= 0 {
+				return true
+			}
+		}
+	}
+}
+
+// appendUnescaped appends a text in which \\ and \u of JSON are decoded. The canonical form uses \u for all but ASCII.
+func appendUnescaped(decoded, text []byte) []byte {
+	for {
+		at := bytes.IndexByte(text, '\\')
+		if at < 0 {
+			return append(decoded, text...)
+		}
+		decoded, text = append(decoded, text[:at]...), text[at:]
+
+		char, size := readUnit(text)
+		if low, more := readUnit(text[size:]); utf16.DecodeRune(char, low) != utf8.RuneError {
+			char, size = utf16.DecodeRune(char, low), size+more
+		}
+		decoded, text = utf8.AppendRune(decoded, char), text[size:]
+	}
+}
+
+// readUnit reads \\ or \u with its digits at the start of a text. For anything else, it returns a backslash of size 1.
+func readUnit(text []byte) (unit rune, size int) {
+	const escapeBytes = len(`\u0000`)
+
+	var digits [2]byte
+	if len(text) >= escapeBytes && bytes.HasPrefix(text, []byte(`\u`)) {
+		if _, err := hex.Decode(digits[:], text[2:escapeBytes]); err == nil {
+			return rune(binary.BigEndian.Uint16(digits[:])), escapeBytes
+		}
+	}
+	if bytes.HasPrefix(text, []byte(`\\`)) {
+		return '\\', 2
+	}
+	return '\\', 1
+}
