@@ -119,6 +119,9 @@ idle) ## Measure memory, wakeups and traffic of idle voters; traffic includes ev
 growth) ## Measure memory, snapshots, disk and restart time as a region grows to a million proofs; GROWTH=200000 uses fewer
 	BIZRA_OPERATIONS=${GROWTH:-1000000} "$GO" test -run '^$' -bench '^BenchmarkGrowth$' -benchtime 1x -timeout 60m ./test/e2e "$@"
 	;;
+size) ## Measure every job at 30,000 and 300,000 calls beside its floor (30 minutes; requires Linux and zstd); CALLS=50000 uses fewer, BIZRA_JOBS=REGEX selects jobs, and BIZRA_SHAPE=federated,pruned,world varies the region
+	BIZRA_OPERATIONS=${CALLS:-300000} "$GO" test -run '^$' -bench '^BenchmarkSize' -benchtime 1x -timeout 3h ./test/e2e "$@"
+	;;
 retention) ## Measure disk, memory, startup and a new read replica's time to ready for four regions over five retention periods; plots bin/retention.svg (linux/amd64)
 	mkdir -p bin
 	BIZRA_PLOT=$PWD/bin/retention.svg "$GO" test -run '^$' -bench '^BenchmarkRetention$' -benchtime 1x -timeout 60m ./test/e2e "$@"
