@@ -311,8 +311,10 @@ func IsOutage(err error) bool {
 	name, isLookup := errors.AsType[*net.DNSError](err)
 	_, isPlainHTTP := errors.AsType[tls.RecordHeaderError](err)
 	_, isUntrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	socket, isSocket := errors.AsType[*net.OpError](err)
+	isRefusedByTLS := isSocket && socket.Op == "remote error" // crypto/tls has no exported type for a peer's alert
 	isUnknown := isLookup && name.IsNotFound
-	return !isUnknown && !isPlainHTTP && !isUntrusted
+	return !isUnknown && !isPlainHTTP && !isUntrusted && !isRefusedByTLS
 }
 
 func (r *Registry) getJSON(ctx context.Context, b Backend, address string, reply any) error {

@@ -2,7 +2,12 @@ package models
 
 import (
 	"crypto/sha256"
+	"crypto/tls"
 	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
@@ -69,4 +74,17 @@ func TestSurvey_TracksWeightsAndPausesWhenIdle(t *testing.T) {
 			t.Error("the first request after a pause got the old model")
 		}
 	})
+}
+
+func TestIsOutage_NotIfBackendRefusesHandshake(t *testing.T) {
+	backend := httptest.NewUnstartedServer(http.NotFoundHandler())
+	backend.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: tls.VersionTLS12}
+	backend.Config.ErrorLog = log.New(io.Discard, "", 0)
+	backend.StartTLS()
+	defer backend.Close()
+
+	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, backend.URL, nil)
+	if _, err := backend.Client().Transport.RoundTrip(request); err == nil || IsOutage(err) { //nolint:bodyclose // it fails
+		t.Errorf("got %v, want an error that is no outage", err)
+	}
 }

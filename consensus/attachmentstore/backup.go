@@ -184,7 +184,6 @@ type InspectedRecord struct {
 	Entry  int64
 	Sum    [sha256.Size]byte
 	Intact bool
-	Zeroed bool // as by an erasure
 }
 
 // InspectBackup calls visit for each record of a backup that no erasure covers, except those behind a damaged header.
@@ -215,7 +214,7 @@ func InspectBackupRange(
 		}
 
 		isIntact := rec.isIntact()
-		visit(InspectedRecord{Entry: rec.entry, Sum: rec.digest, Intact: isIntact, Zeroed: !isIntact && rec.isZeroed()})
+		visit(InspectedRecord{Entry: rec.entry, Sum: rec.digest, Intact: isIntact})
 		return !isIntact
 	}
 

@@ -98,12 +98,15 @@ func (s *Store) setDamage(seg *segment, damage error) {
 // recordVisitor is called with a record and its offset in the file. It reports whether it has found the body damaged.
 type recordVisitor func(offset int64, rec *parsedRecord) (isDamaged bool)
 
-var readBuffers = sync.Pool{New: func() any { return new([]byte) }}
+var readBuffers sync.Pool //nolint:gochecknoglobals // scratch memory
 
 // scanRecords calls visit for each record in the bytes [start, end) of a file. It returns errBadRecord if they are not
 // all complete records, or if visit reports damage. It visits the records up to the first damaged header in any case.
 func scanRecords(file *os.File, start, end int64, visit recordVisitor) error {
-	buffer := readBuffers.Get().(*[]byte) //nolint:forcetypeassert // it has no others
+	buffer, isReused := readBuffers.Get().(*[]byte)
+	if !isReused {
+		buffer = new([]byte)
+	}
 	defer readBuffers.Put(buffer)
 	*buffer = slices.Grow((*buffer)[:0], int(end-start))
 

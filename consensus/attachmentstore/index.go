@@ -161,7 +161,8 @@ func (s *Store) forEachRecordAt(locations []Location, visit func(rec *parsedReco
 func joinAdjacent(locations []Location) (joined []Location) {
 	for _, at := range locations {
 		last := len(joined) - 1
-		if last >= 0 && joined[last].Offset+joined[last].Length == at.Offset && joined[last].Length+at.Length <= readBytes {
+		isAdjacent := last >= 0 && joined[last].Offset+joined[last].Length == at.Offset
+		if isAdjacent && joined[last].Length+at.Length <= readBytes {
 			joined[last].Length += at.Length
 		} else {
 			joined = append(joined, at)

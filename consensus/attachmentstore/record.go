@@ -35,9 +35,7 @@ type Record struct {
 	Attachment attachment.Attachment
 }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 
 // AppendRecord appends the encoding of a record to b. A sequence of encoded records is called a block.
 func AppendRecord(b []byte, r *Record) []byte {

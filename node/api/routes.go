@@ -273,7 +273,7 @@ func (s *Server) callRoutes() []route {
 		},
 		pageLimit())
 	step := timeStep()
-	group := param{in: inQuery, name: "group", choices: []string{"verdict"}, description: "Count only by time and verdict"}
+	group := param{in: inQuery, name: "group", choices: []string{"verdict"}, description: "Count by verdict only"}
 	return []route{
 		get(auth.Reader, "/v1/calls", "List agent calls, most recent first", wire.CallPage{}, s.listCalls,
 			page...).

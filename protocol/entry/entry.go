@@ -156,7 +156,7 @@ func ParseBrief(data []byte) (*Entry, error) {
 	return e, nil
 }
 
-var versionSuffix = fmt.Sprintf(`"v":%d}`, entryVersion)
+var versionSuffix = fmt.Sprintf(`"v":%d}`, entryVersion) //nolint:gochecknoglobals // constant
 
 // cutEnvelope decodes the signed envelope in an entry's JSON, and returns the rest of the entry with null in the
 // envelope's place. That avoids parsing the envelope twice. If there is no valid envelope, it returns nil and the whole

@@ -89,7 +89,7 @@ func AttachmentPage(store *attachmentstore.Store, from int64) (*wire.EntryAttach
 // copyAttachments copies the attachments of new entries, and erases those that the region has erased since the last
 // run.
 func (r *run) copyAttachments(ctx context.Context) (err error) {
-	from, err := r.firstEntryToCopy()
+	from, err := r.firstEntryToCopy(ctx)
 	if err != nil {
 		return err
 	}
@@ -383,7 +383,7 @@ func (r *run) encodeAttachmentBlock(attachments []wire.EntryAttachment) (block [
 }
 
 // firstEntryToCopy returns the first entry whose attachments may not be in the backup yet.
-func (r *run) firstEntryToCopy() (int64, error) {
+func (r *run) firstEntryToCopy(ctx context.Context) (int64, error) {
 	if r.readsAll {
 		return r.start.First, nil
 	}
@@ -394,7 +394,7 @@ func (r *run) firstEntryToCopy() (int64, error) {
 		copiedTo = store.LastEntry()
 	}
 
-	latest := min(r.was.Size-1, r.firstIncompleteEntry(), r.firstRecentDamage())
+	latest := min(r.was.Size-1, r.firstIncompleteEntry(), r.firstRecentDamage(ctx))
 	for from := ledger.TileStart(latest); from > r.start.First; from -= torchwood.TileWidth {
 		if from <= copiedTo {
 			return from, nil
@@ -406,31 +406,24 @@ func (r *run) firstEntryToCopy() (int64, error) {
 	return r.start.First, nil
 }
 
-// firstRecentDamage returns the first of the latest [healedEntries] entries of the last run whose attachment is damaged
+// firstRecentDamage returns the first of the last run's latest [healedEntries] entries, if their attachments are damaged
 // in the backup, or else the entry after them. An audit finds older damage.
-func (r *run) firstRecentDamage() int64 {
-	damaged := map[attachmentKey]bool{}
-	hasBadText := false
-	visit := func(found attachmentstore.InspectedRecord) {
-		hasBadText = hasBadText || !found.Intact
-		if key := (attachmentKey{found.Entry, found.Sum}); found.Intact { // an earlier run may have healed it
-			delete(damaged, key)
-		} else if !found.Zeroed {
-			damaged[key] = true
-		}
-	}
-
+func (r *run) firstRecentDamage(ctx context.Context) int64 {
 	from := max(r.was.Size-healedEntries, r.start.First)
-	faults := attachmentstore.InspectBackupRange(r.Dir.AttachmentDir(), from, r.was.Size, nil, visit)
-	if hasBadHeader := len(faults) > 0 && !hasBadText; hasBadHeader {
-		return from
+	isIntact := func(erasures []entry.Erasure) bool {
+		ignore := func(attachmentstore.InspectedRecord) {}
+		return attachmentstore.InspectBackupRange(r.Dir.AttachmentDir(), from, r.was.Size, erasures, ignore) == nil
 	}
 
-	first := r.was.Size
-	for key := range damaged {
-		first = min(first, key.entry)
+	// Reading the entries costs more, and only an erased text needs that.
+	if isIntact(nil) {
+		return r.was.Size
 	}
-	return first
+	erasures, err := r.listErasures(ctx, from)
+	if err == nil && isIntact(slices.DeleteFunc(erasures, func(e entry.Erasure) bool { return e.Index >= r.was.Size })) {
+		return r.was.Size
+	}
+	return from
 }
 
 func (r *run) readEntry(index int64) (*entry.Entry, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -78,6 +79,26 @@ func TestRun_HealsRecentAttachmentBeforeLastTile(t *testing.T) {
 
 	damageAttachment(t, dir, "A-1")
 	s.addCall(t, "other", `{"order":"A-3"}`)
+	check.Must(Run(t.Context(), Config{Source: s, Dir: dir}))
+	s.expectAllIn(t, dir)
+}
+
+// Zeros are damage unless an erasure covers them, and an erased text must hide no other damage.
+func TestRun_HealsZerosBesideErasedText(t *testing.T) {
+	s, dir := newCallSource(t), Dir(t.TempDir())
+	s.addCall(t, "bot", `{"order":"A-2"}`)
+	s.addTileWithMemory(t)
+	s.addCall(t, "other", `{"order":"A-3"}`)
+	check.NoError(t, runReport(t, Config{Source: s, Dir: dir}))
+	eraseCalls(t, s)
+	s.attachments = s.attachments[1:]
+	check.NoError(t, runReport(t, Config{Source: s, Dir: dir}))
+
+	path := check.Must(filepath.Glob(dir.path(attachmentsName, "0*")))[0]
+	text := s.attachments[0].Text
+	zeroed := strings.Replace(string(check.Must(os.ReadFile(path))), text, strings.Repeat("\x00", len(text)), 1)
+	check.NoError(t, os.WriteFile(path, []byte(zeroed), 0o600))
+
 	check.Must(Run(t.Context(), Config{Source: s, Dir: dir}))
 	s.expectAllIn(t, dir)
 }

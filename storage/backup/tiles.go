@@ -123,7 +123,7 @@ func (d Dir) readTile(t tlog.Tile) ([]byte, error) {
 
 	plain, err := gzip.NewReader(bytes.NewReader(data))
 	if err == nil {
-		// The file ends with the size of its content. Without that hint, growing the buffer costs as much as filling it.
+		// The file ends with the size of its content. Growing the buffer would cost as much as filling it.
 		size := min(binary.LittleEndian.Uint32(data[len(data)-4:]), tileBytesMax)
 		whole := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 		_, err = whole.ReadFrom(io.LimitReader(plain, tileBytesMax+1))
@@ -155,15 +155,14 @@ func (d Dir) putTile(t tlog.Tile, data []byte) error {
 	return os.RemoveAll(d.tilePath(t) + ".p")
 }
 
-// compressors use the fastest level, because most of an entry is either repeated or random.
-var compressors = sync.Pool{New: func() any {
-	writer, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
-	return writer
-}}
+var compressors sync.Pool //nolint:gochecknoglobals // scratch memory
 
 // Compress returns a tile of entries with gzip, as a backup stores it and a node sends it.
 func Compress(tile []byte) []byte {
-	writer := compressors.Get().(*gzip.Writer) //nolint:forcetypeassert // it has no others
+	writer, isReused := compressors.Get().(*gzip.Writer)
+	if !isReused {
+		writer, _ = gzip.NewWriterLevel(nil, gzip.BestSpeed) // most of an entry is either repeated or random
+	}
 	defer compressors.Put(writer)
 
 	packed := bytes.NewBuffer(make([]byte, 0, len(tile)/3))

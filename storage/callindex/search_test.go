@@ -220,7 +220,7 @@ func TestAgents_SaysWhetherCountIsComplete(t *testing.T) {
 		check.Equal(t, isComplete(wire.CallQuery{Tool: "refund"}), true)
 
 		x.UseAttachments(Attachments{Of: func(entry int64) ([]attachment.Attachment, error) {
-			time.Sleep(scanTimeMax) // of virtual time
+			<-time.After(scanTimeMax) // of virtual time
 			return []attachment.Attachment{orderAttachment(entry)}, nil
 		}})
 		check.Equal(t, isComplete(wire.CallQuery{Text: "order1"}), false)

@@ -69,7 +69,7 @@ func TestList_SlowCandidatesEndPageInTime(t *testing.T) {
 			return nil
 		}
 		x.UseAttachments(Attachments{Scan: scan, Of: func(entry int64) ([]attachment.Attachment, error) {
-			time.Sleep(5 * time.Millisecond) // of virtual time
+			<-time.After(5 * time.Millisecond) // of virtual time
 			return []attachment.Attachment{orderAttachment(entry)}, nil
 		}})
 

@@ -108,18 +108,20 @@ func (s *sizeRun) prune(b *testing.B, regions []*Region, calls int) {
 	own := wrongclock.Copy(b, check.Must(os.Executable()), 0)
 	b.Cleanup(func() { own.Set(b, os.Getpid(), 0) })
 
+	// A node notes the age of its entries, and prunes, five seconds after it starts.
+	s.voter.flags = []string{"--keep", "2d", "--archive", archiveOf(s.r)}
 	days := &retentionRun{b: b, regions: regions, own: own}
-	for day := 2; day <= 6; day++ {
+	for day := 1; day <= 7; day++ {
 		days.setClocksToDay(day)
 		s.shop.short, s.shop.long = [shopSessions]*shopSession{}, shopSession{id: fmt.Sprint("day-", day), agent: shopAgents - 1}
 		s.shop.fill(s.shop.calls + 1)
+		s.run(s.bizra("ledger", "backup", "--out", archiveOf(s.r)))
+		s.voter.Stop()
+		s.voter.Start()
+		<-time.After(6 * time.Second)
 	}
 
-	s.run(s.bizra("ledger", "backup", "--out", archiveOf(s.r)))
-	s.voter.Stop()
-	s.voter.flags = []string{"--keep", "2d", "--archive", archiveOf(s.r)}
-	s.voter.Start()
-	check.Eventually(b, 5*Patience, "the voter prunes", func() bool {
+	check.Eventually(b, Patience, "the voter prunes", func() bool {
 		status, err := s.voter.Status(b.Context())
 		return err == nil && status.Ledger.First >= int64(calls)/2
 	})
@@ -292,7 +294,7 @@ func (s *sizeRun) measureJoins(dir string) {
 		defer replica.Stop()
 
 		check.Eventually(s.tb, time.Hour, "the read replica has the ledger", func() bool {
-			time.Sleep(100 * time.Millisecond)
+			<-time.After(100 * time.Millisecond) // polling costs the replica CPU time
 			status, err := replica.Status(context.WithoutCancel(s.tb.Context()))
 			return err == nil && status.Ledger.Size >= size
 		})
@@ -360,7 +362,7 @@ func (s *sizeRun) printTargets() {
 		{"a restore, in MiB", float64(s.last(jobRestore).clientMiB), 300},
 	} {
 		if target.got > 0 {
-			fmt.Printf("%s: %.1f; the target is %v\n", target.name, target.got, target.most)
+			fmt.Fprintf(os.Stdout, "%s: %.1f; the target is %v\n", target.name, target.got, target.most)
 		}
 	}
 }

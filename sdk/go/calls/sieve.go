@@ -3,8 +3,8 @@ package calls
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/hex"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf16"
@@ -191,10 +191,9 @@ func appendUnescaped(decoded, text []byte) []byte {
 func readUnit(text []byte) (unit rune, size int) {
 	const escapeBytes = len(`\u0000`)
 
-	var digits [2]byte
 	if len(text) >= escapeBytes && bytes.HasPrefix(text, []byte(`\u`)) {
-		if _, err := hex.Decode(digits[:], text[2:escapeBytes]); err == nil {
-			return rune(binary.BigEndian.Uint16(digits[:])), escapeBytes
+		if unit, err := strconv.ParseUint(string(text[2:escapeBytes]), 16, 16); err == nil {
+			return rune(unit), escapeBytes
 		}
 	}
 	if bytes.HasPrefix(text, []byte(`\\`)) {

@@ -70,12 +70,14 @@ func (p *Printer) List(calls ...wire.Call) error {
 	}
 
 	for i := range calls {
+		call := &calls[i]
+		p.noteCall(call)
+
 		var cells []string
-		for _, column := range p.cellsOf(&calls[i]) {
+		for _, column := range p.cellsOf(call) {
 			cells = append(cells, column.text)
 		}
 		p.Table.Add(cells...)
-		p.noteCall(&calls[i])
 	}
 
 	if first {

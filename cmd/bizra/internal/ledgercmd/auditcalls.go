@@ -40,13 +40,21 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	list := callreport.Config{Query: query, Progress: listing.SetTotal} // a bar removes itself when it is full
 
 	output := opts.newCallOutput(cmd)
+	sharesScreen := terminal.Width(cmd.OutOrStdout()) > 0
+	visit := func(call *wire.Call) error {
+		if sharesScreen {
+			listing.Stop()
+		}
+		return output.add(call)
+	}
+
 	result, err := recovery.CallAudit{
 		Audit:       cfg,
 		DataDir:     opts.disk.dataDir,
 		ProgressDir: opts.dir,
 		Scratch:     opts.disk.scratch,
 		List:        list,
-		Visit:       output.add,
+		Visit:       visit,
 	}.Run(cmd.Context())
 	auditing.Finish()
 	listing.Finish()

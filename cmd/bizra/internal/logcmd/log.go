@@ -72,7 +72,7 @@ To see the details of a call, run "bizra log show ID".`,
 	opts.AddNodeFlag(cmd)
 	opts.AddFilterFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&opts.dir, "dir", "", "show only calls in this directory or its subdirectories")
+	f.StringVar(&opts.dir, "dir", "", "show only calls in this directory or its subdirectories (local log only)")
 	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls to show, or 0 for all")
 	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running and print new calls as they arrive")
 	return cmd
@@ -83,8 +83,11 @@ func (opts *logOptions) checkFlags() error {
 	if opts.limit < 0 {
 		return usage.Errorf("invalid -n %d: must be 0 or greater", opts.limit)
 	}
+	return opts.checkDir(opts.WantsRegion())
+}
 
-	if opts.dir != "" && opts.WantsRegion() {
+func (opts *logOptions) checkDir(isRegion bool) error {
+	if opts.dir != "" && isRegion {
 		return usage.Errorf("--dir cannot be used with a region, which does not index directories: to search " +
 			"the local log of a workstation, use --context none, without --node or BIZRA_NODE")
 	}
@@ -92,6 +95,11 @@ func (opts *logOptions) checkFlags() error {
 }
 
 func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string) error {
+	_, isLocal := from.(*calllog.Log)
+	if err := opts.checkDir(!isLocal); err != nil {
+		return err
+	}
+
 	query, err := opts.Query(cmd, from)
 	if err == nil && opts.dir != "" {
 		query.Dir, err = filepath.Abs(opts.dir)

@@ -80,6 +80,12 @@ func (p *Progress) Finish() {
 	}
 }
 
+// Stop removes the bar for good.
+func (p *Progress) Stop() {
+	p.Finish()
+	p.out = nil
+}
+
 // ShowWaiting shows a spinner and the elapsed time for work without a known size, until stop is first called.
 func ShowWaiting(w io.Writer, what string) (stop func()) {
 	progress := NewProgress(w, what, SizeUnknown, false)

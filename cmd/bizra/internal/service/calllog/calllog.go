@@ -8,6 +8,7 @@ package calllog
 import (
 	"cmp"
 	"context"
+	"iter"
 	"os"
 	"slices"
 	"strings"
@@ -265,7 +266,16 @@ func addRewrite(call *wire.Call, ran *store.Rewrite) {
 
 // Find returns the latest record of the log that matches, or nil. The log does not keep records forever.
 func Find(h *homedir.Home, matches func(*store.LogLine) bool) (*store.LogLine, error) {
-	for r, err := range h.Store.Records() {
+	return findIn(h.Store.Records(), matches)
+}
+
+// findByID is [Find] without parsing the lines of other calls.
+func findByID(h *homedir.Home, id string) (*store.LogLine, error) {
+	return findIn(h.Store.RecordsAmong(map[string]bool{id: true}), func(r *store.LogLine) bool { return r.ID == id })
+}
+
+func findIn(records iter.Seq2[*store.LogLine, error], matches func(*store.LogLine) bool) (*store.LogLine, error) {
+	for r, err := range records {
 		if err != nil || matches(r) {
 			return r, err
 		}

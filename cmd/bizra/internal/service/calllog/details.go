@@ -59,7 +59,7 @@ func ProofOf(c *wire.Call) string {
 
 // AddRecord adds what the log of this machine says about the call.
 func (d *Details) AddRecord(l *Log) error {
-	found, err := Find(l.Home, func(r *store.LogLine) bool { return r.ID == d.ID })
+	found, err := findByID(l.Home, d.ID)
 	if found == nil || err != nil {
 		return err
 	}

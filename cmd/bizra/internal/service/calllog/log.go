@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -74,7 +73,7 @@ func (l *Log) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 	c, err := l.Get(ctx, name)
 	if errors.Is(err, wire.ErrNotFound) {
 		// A log that cannot be read may have the call, so that error comes first.
-		_, unreadable := Find(l.Home, func(r *store.LogLine) bool { return r.ID == name })
+		_, unreadable := findByID(l.Home, name)
 		return nil, cmp.Or(unreadable, fmt.Errorf("call %q not found: run `bizra log` to list recent calls", name))
 	}
 	return c, err

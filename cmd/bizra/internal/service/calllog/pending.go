@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -17,7 +16,7 @@ func PendingID(home *homedir.Home, id string) string {
 		return id
 	}
 
-	attempt, err := Find(home, func(line *store.LogLine) bool { return line.ID == id })
+	attempt, err := findByID(home, id)
 	if err != nil || attempt == nil {
 		return id
 	}
