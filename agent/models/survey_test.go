@@ -84,7 +84,7 @@ func TestIsOutage_NotIfBackendRefusesHandshake(t *testing.T) {
 	defer backend.Close()
 
 	request := httptest.NewRequestWithContext(t.Context(), http.MethodGet, backend.URL, nil)
-	if _, err := backend.Client().Transport.RoundTrip(request); err == nil || IsOutage(err) { //nolint:bodyclose // it fails
+	if _, err := backend.Client().Transport.RoundTrip(request); err == nil || IsOutage(err) {
 		t.Errorf("got %v, want an error that is no outage", err)
 	}
 }

@@ -406,7 +406,7 @@ func (r *run) firstEntryToCopy(ctx context.Context) (int64, error) {
 	return r.start.First, nil
 }
 
-// firstRecentDamage returns the first of the last run's latest [healedEntries] entries, if their attachments are damaged
+// firstRecentDamage returns the first of the last run's latest [healedEntries] entries, if an attachment is damaged
 // in the backup, or else the entry after them. An audit finds older damage.
 func (r *run) firstRecentDamage(ctx context.Context) int64 {
 	from := max(r.was.Size-healedEntries, r.start.First)
@@ -420,7 +420,8 @@ func (r *run) firstRecentDamage(ctx context.Context) int64 {
 		return r.was.Size
 	}
 	erasures, err := r.listErasures(ctx, from)
-	if err == nil && isIntact(slices.DeleteFunc(erasures, func(e entry.Erasure) bool { return e.Index >= r.was.Size })) {
+	isNew := func(e entry.Erasure) bool { return e.Index >= r.was.Size }
+	if err == nil && isIntact(slices.DeleteFunc(erasures, isNew)) {
 		return r.was.Size
 	}
 	return from

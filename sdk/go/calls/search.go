@@ -117,17 +117,21 @@ func searchedValues(call *wire.Call) []string {
 	return append(values, quoted...)
 }
 
-var quotedString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-
-// appendQuoted appends the strings between double quotes in a text.
+// appendQuoted appends the strings between double quotes in a text. A regular expression is too slow for that.
 func appendQuoted(texts []string, text string) []string {
-	if !strings.Contains(text, `"`) {
-		return texts
-	}
-
-	for _, literal := range quotedString.FindAllString(text, -1) {
-		if unquoted, err := strconv.Unquote(literal); err == nil {
-			texts = append(texts, unquoted)
+	start := -1
+	for at := 0; at < len(text); at++ {
+		switch {
+		case text[at] == '\\' && start >= 0:
+			at++
+		case text[at] != '"':
+		case start < 0:
+			start = at
+		default:
+			if unquoted, err := strconv.Unquote(text[start : at+1]); err == nil {
+				texts = append(texts, unquoted)
+			}
+			start = -1
 		}
 	}
 	return texts

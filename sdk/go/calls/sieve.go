@@ -21,7 +21,9 @@ type Sieve struct {
 	needles []needle
 	all     Marks
 
-	lower, decoded []byte // buffers
+	// Buffers.
+	lower   []byte
+	decoded [2][]byte
 }
 
 // Marks has a bit for each condition of a search that a text may meet.
@@ -125,16 +127,22 @@ func (s *Sieve) MarkSearched(text []byte) (marks Marks) {
 // MarkAttached returns the conditions that the text of an attachment may meet.
 func (s *Sieve) MarkAttached(text []byte) Marks {
 	marks := s.MarkSearched(s.toLower(text))
-	if !hasNumericEscape(text) {
-		return marks
-	}
 
-	// A search also unquotes the strings inside a value, so an escape that remains may hide anything.
-	s.decoded = appendUnescaped(s.decoded[:0], text)
-	if hasNumericEscape(s.decoded) {
-		return s.all
+	// A search also unquotes the strings inside a value, as Go does.
+	for level := range s.decoded {
+		hasUnit, hasOther := findNumericEscapes(text)
+		if hasOther {
+			return s.all
+		}
+		if !hasUnit {
+			break
+		}
+
+		s.decoded[level] = appendUnescaped(s.decoded[level][:0], text)
+		text = s.decoded[level]
+		marks |= s.MarkSearched(s.toLower(text))
 	}
-	return marks | s.MarkSearched(s.toLower(s.decoded))
+	return marks
 }
 
 // toLower is [bytes.ToLower]. For ASCII, it allocates nothing, and converts eight bytes at a time.
@@ -153,18 +161,20 @@ func (s *Sieve) toLower(text []byte) []byte {
 	return s.lower[:len(text)]
 }
 
-// hasNumericEscape reports whether a text may have an escape of JSON or Go for a letter or a digit.
-func hasNumericEscape(text []byte) bool {
+// findNumericEscapes reports whether a text may have a letter or a digit as \u, or as another escape of Go.
+func findNumericEscapes(text []byte) (hasUnit, hasOther bool) {
 	for {
 		at := bytes.IndexByte(text, '\\')
 		if at < 0 || at+2 >= len(text) {
-			return false
+			return hasUnit, false
 		}
 
 		switch text = text[at+1:]; text[0] {
-		case 'u', 'U', 'x', '0', '1', '2', '3':
+		case 'u':
+			hasUnit = true
+		case 'U', 'x', '0', '1', '2', '3':
 			if strings.IndexByte("0123456789abcdefABCDEF", text[1]) >= 0 {
-				return true
+				return hasUnit, true
 			}
 		}
 	}
