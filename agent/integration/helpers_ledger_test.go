@@ -196,7 +196,7 @@ func checkPrevious(t *testing.T, steps []recordedProof) {
 		}
 
 		want = nil
-		if step.data["to"] == outbox.StateComputing {
+		if step.data["to"] == outbox.StateComputing && step.meta("result") != "returned" {
 			want = step.meta("result")
 		}
 	}

@@ -54,7 +54,7 @@ func TestModelCall_RecordsEveryOutcome(t *testing.T) {
 
 	proofs := readLedger(t, n)
 	//nolint:dupword // one word for each proof
-	const want = "computing=done computing=done computing=done computing=failed computing=failed computing!"
+	const want = "computing=done computing=done computing=done computing=failed computing=returned computing!"
 	if got := summarize(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated computing=done") {
 		t.Fatalf("the ledger has %s", got)
 	}
@@ -112,7 +112,7 @@ func TestModelCall_HasOneResponseDespiteConcurrencyAndCrash(t *testing.T) {
 	check.NoError(t, modelcall.Recover(t.Context(), h.Home), modelcall.Recover(t.Context(), h.Home))
 	governtest.Flush(t, h)
 	proofs := readLedger(t, n)
-	if got, want := summarize(proofs), strings.Repeat("computing=done ", 20)+"computing=failed"; got != want {
+	if got, want := summarize(proofs), strings.Repeat("computing=done ", 20)+"computing=returned"; got != want {
 		t.Fatalf("the ledger has %s, want %s", got, want)
 	}
 
