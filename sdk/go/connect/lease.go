@@ -190,10 +190,13 @@ func (r *renewer) renewBeforeRequest(ctx context.Context) error {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
+	attempt, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 
-	_, err := r.renewIfDue(ctx)
+	_, err := r.renewIfDue(attempt)
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err() // that says nothing about the region, so the next request tries again
+	}
 
 	// A renewal needs a quorum, but a request for the status must work without one. The voter that gets the request
 	// checks the access itself.

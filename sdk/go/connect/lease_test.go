@@ -87,6 +87,18 @@ func TestLease_RenewedWhileIdle(t *testing.T) {
 	})
 }
 
+func TestLease_CanceledRequestDoesNotDelayRenewal(t *testing.T) {
+	region := &fakeRegion{noQuorum: true}
+	renewals := region.renewer()
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	check.ErrorIs(t, renewals.renewBeforeRequest(canceled), context.Canceled)
+
+	region.noQuorum = false
+	check.NoError(t, renewals.renewBeforeRequest(t.Context()))
+	check.Equal(t, region.joins, 1)
+}
+
 func TestLease_RejoinsOrReportsRevocation(t *testing.T) {
 	region := &fakeRegion{}
 	conn := region.conn()
