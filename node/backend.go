@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"slices"
 	"time"
@@ -25,6 +26,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 // backend adapts a [Node] to [api.Backend]. It translates the errors of the node's parts with [toAPIError].
@@ -132,6 +134,12 @@ func toAPIError(err error) error {
 			Type:       wire.TypeAttachmentsDamaged,
 			Err:        err,
 		}
+	case errors.Is(err, backup.ErrExpiredNotArchived):
+		return &api.UnavailableError{
+			Reason:     err.Error(),
+			ReadAdvice: "Mount the archive. If it is lost, run the voter with --archive none until the next backup.",
+			Err:        err,
+		}
 	case errors.Is(err, attachmentstore.ErrDamaged):
 		return &api.UnavailableError{
 			Reason:     "this voter cannot read the attachments, because a file on its disk is damaged",
@@ -196,21 +204,50 @@ func (b backend) entryAttachments(index int64) ([]attachment.Attachment, error) 
 	attachments := make([]attachment.Attachment, len(records))
 	for i := range records {
 		attachments[i] = records[i].Attachment
+		if records[i].IsExpiryMarker() {
+			err = callindex.ErrExpired
+		}
 	}
 	return attachments, err
 }
 
-// scanAttachments reads attachments in bulk, for the call index. It omits those in the archive.
+// scanAttachments reads attachments in bulk, for the call index.
 func (b backend) scanAttachments(keys []attachmentstore.Key, visit attachmentstore.ScanFunc) error {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
 		return noAttachmentsError()
 	}
-	return voter.ScanAttachments(keys, visit)
+
+	isVisited := make([]bool, len(keys))
+	err := voter.ScanAttachments(keys, func(key int, sum [sha256.Size]byte, text []byte) {
+		isVisited[key] = true
+		visit(key, sum, text)
+	})
+	if err != nil || b.n.cfg.archiveDir() == "" {
+		return err
+	}
+
+	others := map[attachmentstore.Key]int{}
+	for i, key := range keys {
+		if !isVisited[i] {
+			others[key] = i
+		}
+	}
+	return b.scanArchived(others, visit)
+}
+
+func (b backend) findAttachments(ctx context.Context, matches func(text []byte) bool) ([]int64, error) {
+	voter := b.n.voter.raft.Load()
+	if voter == nil {
+		return nil, noAttachmentsError()
+	}
+
+	entries, err := voter.FindAttachments(ctx, matches)
+	return entries, toAPIError(err)
 }
 
 // Attachments returns the attachments of the entries from first to last, up to bytesMax, and the index at which to
-// continue. If the first entry is pruned, they come from the archive. It fails on a read replica.
+// continue. If they are pruned or have expired, they come from the archive. It fails on a read replica.
 func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
@@ -224,7 +261,11 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 	// Attachments are pruned after their entries. The records are therefore complete if the entries still exist now.
 	records, err = fsm.Query(b.n.state, func(v *fsm.View) ([]attachmentstore.Record, error) {
 		firstRetained, err := v.Ledger().First()
-		if err != nil || first >= firstRetained {
+		if err != nil {
+			return nil, err
+		}
+		if first >= firstRetained {
+			records, next, err = b.withArchived(v, records, next, bytesMax)
 			return records, err
 		}
 

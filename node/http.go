@@ -80,6 +80,8 @@ func (n *Node) startHTTP() (err error) {
 		Program:  n.cfg.Version,
 	}
 
+	cfg.KeepDays = func() int { return n.pruning.pruner.Progress().KeepDays }
+	cfg.FindAttachments = backend{n}.findAttachments
 	if cfg.CallIndex, err = n.startCallIndex(); err != nil {
 		return err
 	}

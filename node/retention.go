@@ -252,6 +252,7 @@ func (p *pruning) ledgersToPrune(isVoter bool) []retention.Ledger {
 		TrimIndex:       p.trimCallIndex,
 		TrimAttachments: p.trimAttachments,
 		TrimLog:         p.trimRaftLog,
+		Expire:          p.expireAttachments,
 	}}
 
 	// A store that is set aside must also be archived before it expires. Without the required archive setting,

@@ -79,8 +79,11 @@ func (m *Manager) digestOrigins(req *Request) string {
 }
 
 // DeleteCopy deletes the copy of a request, if there is one.
-func (m *Manager) DeleteCopy(req *Request) error {
-	return durable.RemoveIfExists(m.PendingPath(req.ID))
+func (m *Manager) DeleteCopy(req *Request) error { return m.DeleteCopyByID(req.ID) }
+
+// DeleteCopyByID is [Manager.DeleteCopy] for a [Request.ID].
+func (m *Manager) DeleteCopyByID(id string) error {
+	return durable.RemoveIfExists(m.PendingPath(filepath.Base(id)))
 }
 
 // DeleteExpiredCopies deletes expired copies, which may contain secrets or the text of a memory. It ignores errors.

@@ -50,11 +50,13 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 		hasSettings = true
 		declared := p.evaluator.Declare(call)
 		analysis := g.analyses.take(declared)
-		err := p.recordResult(ctx, declared, result)
+		isErased, err := p.recordResult(ctx, declared, result)
 
 		// This comes second, so that a call which is evaluated afterward is not rated by its own result. The gateway
 		// has no input here, and calls [Governor.TrackOutput].
-		if call.Event != policy.EventGateway {
+		if isErased {
+			p.tracker.NoteGap(call.Owner().Name) // the tracker would quote the call
+		} else if call.Event != policy.EventGateway {
 			err = cmp.Or(err, p.trackResult(ctx, declared, analysis.traced, result))
 		}
 		if err != nil {
@@ -70,7 +72,7 @@ func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) 
 }
 
 // recordResult stores a call's result. From then on, a repeat of the call needs a new approval.
-func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result Result) error {
+func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result Result) (isErased bool, _ error) {
 	if call.ID != "" {
 		p.gate.ForgetRunningCalls(call.Session, call.ID)
 	}
@@ -83,10 +85,11 @@ func (p *pipeline) recordResult(ctx context.Context, call *policy.Call, result R
 		NotRun:           result.NotRun,
 		Output:           result.Output,
 		UncheckedWarning: result.UncheckedWarning,
+		IfErased:         func() { isErased = true },
 	}
 	warning, err := p.recorder.Finish(ctx, call, outcome, evaluate)
 	result.warn(warning)
-	return err
+	return isErased, err
 }
 
 // trackResult notes the untrusted input in a result. traced is what the guard found before the call ran, or nil.

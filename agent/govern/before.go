@@ -116,7 +116,7 @@ func (p *pipeline) newAttemptWithFacts(call *policy.Call, facts *policy.Facts, b
 		// CLI's hook knows no conversation, and both must derive the same call ID.
 		if call.FromSDK() && call.Conversation == call.Session {
 			call.Budget = call.Owner().Budget
-			call.Conversation = ""
+			call.Conversation, call.HasErasableSession = "", call.HasErasableSession || call.Conversation != ""
 		}
 	}
 

@@ -21,6 +21,7 @@ func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 			g.recorder.StoreOverdue(ctx, time.Now())
 			g.tracker.ForgetIdle(ctx)
 			g.deleteExpiredFiles()
+			_ = g.home.Outbox().FollowErasures(ctx) // the status reports a fault
 		},
 		Report: report,
 	})
@@ -31,7 +32,11 @@ func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 	g.recorder.StoreLateDenials(ctx)
 	g.recorder.StoreGaps(ctx)
 	g.deleteExpiredFiles()
-	return g.home.Outbox().Flush(ctx)
+	submitted, err = g.home.Outbox().Flush(ctx)
+	if err == nil {
+		_ = g.home.Outbox().FollowErasures(ctx) // the next start tries again
+	}
+	return submitted, err
 }
 
 // deleteExpiredFiles deletes expired excerpts and local copies of approval requests, and the temporary files of killed

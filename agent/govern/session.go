@@ -19,6 +19,10 @@ func (g *Governor) Begin(ctx context.Context, session record.Session) (warning s
 			return err
 		}
 
+		if !p.home.Outbox().Served.Load() {
+			_ = p.home.Outbox().FollowErasures(ctx) // the next session tries again
+		}
+
 		warning = p.home.Outbox().BacklogWarning()
 		return nil
 	})

@@ -21,15 +21,16 @@ type Dir string
 
 // Names in a [Dir].
 const (
-	Programs    = "bin"
-	Region      = "region"            // data directory of the only voter of this machine's region
-	Nodes       = "nodes"             // data directories of nodes that were started without --data-dir
-	NodeSocket  = userhome.FileSocket // HTTP API of the region that gets the records
-	APISocket   = "api.sock"          // what only the service knows; see package localapi
-	IndexLock   = "index.lock"        // see package calllog
-	ServiceLock = settings.FileServiceLock
-	ServiceLog  = "service.log"
-	Stopped     = "stopped" // created by `bizra down`, removed by the service when it starts
+	Programs     = "bin"
+	Region       = "region"            // data directory of the only voter of this machine's region
+	ClosedRegion = Region + "-until-"  // and a time: an earlier ledger of this machine
+	Nodes        = "nodes"             // data directories of nodes that were started without --data-dir
+	NodeSocket   = userhome.FileSocket // HTTP API of the region that gets the records
+	APISocket    = "api.sock"          // what only the service knows; see package localapi
+	IndexLock    = "index.lock"        // see package calllog
+	ServiceLock  = settings.FileServiceLock
+	ServiceLog   = "service.log"
+	Stopped      = "stopped" // created by `bizra down`, removed by the service when it starts
 )
 
 // The permissions of a user's directories and files.

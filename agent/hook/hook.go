@@ -16,6 +16,7 @@ import (
 	"net"
 	"strings"
 
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
@@ -168,6 +169,7 @@ func (o *Options) open() (err error) {
 	}
 
 	o.Governor = govern.New(o.Home)
+	erasure.Enable(o.Home)
 	return nil
 }
 

@@ -113,6 +113,17 @@ func (e Excerpts) ForgetExpired() {
 	e.prune(dirReported, pattern.Lifetime, ExcerptsMax)
 }
 
+// Forget deletes the excerpts with some IDs.
+func (e Excerpts) Forget(ids map[string]bool) (err error) {
+	for _, path := range slices.Concat(e.settings.Glob(dirHeld, "*.json"), e.settings.Glob(dirReported, "*.json")) {
+		var excerpt Excerpt
+		if found, _ := homefile.ReadIfWhole(path, &excerpt); found && ids[excerpt.ID] {
+			err = errors.Join(err, os.Remove(path))
+		}
+	}
+	return err
+}
+
 func (e Excerpts) path(dir, name string) string {
 	return e.settings.Path(dir, homefile.KeyOf(name)+".json")
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
@@ -47,6 +48,10 @@ func (o *Outbox) Move(ctx context.Context, name string, newKeys bool, switchSett
 			return err
 		}
 		if newKeys || name != o.settings.Config.Name {
+			tx.ChangeErasures(func(p *store.Erasures) {
+				p.Cursor, p.MovedAt = "", store.FormatTime(time.Now())
+				p.FormerNames = slices.Compact(append(p.FormerNames, o.settings.Config.Name))
+			})
 			return o.renameAgents(tx, name)
 		}
 		return nil

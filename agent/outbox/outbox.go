@@ -50,6 +50,8 @@ type processState struct {
 	refreshed  chan struct{} // see [Outbox.RulesRefreshed]
 	identities identityCache
 	admissions homefile.Cache[admission]
+
+	followErasures atomic.Pointer[func(context.Context) error] // see [Outbox.FollowErasuresWith]
 }
 
 // New returns the outbox in a store.

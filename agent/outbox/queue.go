@@ -163,6 +163,10 @@ func (sub *submitter) prepareQueues(ctx context.Context, queues []*sessionQueue)
 
 // fetchSigningState fetches the policy and the session tips if they are missing or outdated, and registers the agents.
 func (sub *submitter) fetchSigningState(ctx context.Context, queues []*sessionQueue) error {
+	if sub.erasuresOutage != nil {
+		return sub.erasuresOutage
+	}
+
 	anyOutdated := slices.ContainsFunc(queues, func(queue *sessionQueue) bool { return queue.Outdated })
 	if sub.policy == nil || anyOutdated {
 		policy, err := sub.settings.Refresh(ctx)
@@ -176,6 +180,9 @@ func (sub *submitter) fetchSigningState(ctx context.Context, queues []*sessionQu
 	}
 
 	for _, queue := range queues {
+		if err := sub.withdrawErased(ctx, queue); err != nil {
+			return err
+		}
 		if queue.Outdated {
 			if err := sub.fetchTip(ctx, queue); err != nil {
 				return err

@@ -69,6 +69,10 @@ type submitter struct {
 	submitted      int              // number of items submitted
 	hadAttachments bool             // one of them had an attachment
 
+	// See [submitter.checkErasures].
+	erasuresCheckedAt time.Time
+	erasuresOutage    error
+
 	storeID string                   // identifies the store of the queues' items; "" if they are unstored
 	queues  map[string]*sessionQueue // sessions with waiting items
 	paused  map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
@@ -106,6 +110,9 @@ func (sub *submitter) submitAll(ctx context.Context) error {
 		err := sub.store.View(func(tx *store.Tx) { next = sub.nextBatch(tx) })
 		if err == nil && len(next.queues) == 0 {
 			return next.earliestPause
+		}
+		if err == nil && sub.checkErasures(ctx, next) {
+			continue
 		}
 		if err == nil {
 			err = sub.runRound(ctx, next)

@@ -62,6 +62,9 @@ type Call struct {
 	// Budget replaces Conversation as the name of the call's budget, without binding approvals; see [Owner.Budget].
 	Budget string
 
+	// HasErasableSession says that Session is the name of a conversation, although Conversation is "".
+	HasErasableSession bool
+
 	// Step is the application's name for a part of its conversation, or "". It tells equal calls apart. It is never a
 	// framework's call ID, which changes when a model retries.
 	Step string

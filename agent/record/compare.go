@@ -44,6 +44,7 @@ func logDigest(active *settings.Settings, line *store.LogLine) string {
 	// These are not known yet when the proof is made.
 	for _, name := range [...]string{
 		"waiting", "awaits", "took_us", "approval", "approver", "approved_by", "standing", "proofs", "error",
+		"seal",
 	} {
 		delete(fields, name)
 	}
@@ -112,18 +113,20 @@ type recordSummary struct {
 	response                         string // see [ResponseDigest]
 	verdicts                         []outcome.Verdict
 	isOverruled, isDenied, hasError  bool
+	needsOrder                       bool // see [NeedsOrder]
 }
 
 func (r *Recorder) summarize(record *store.LogLine) *recordSummary {
 	summary := &recordSummary{
 		id:          record.ID,
 		at:          record.At,
-		digest:      extendLogDigest(r.home.Settings, logDigest(r.home.Settings, record), record.Ran),
+		digest:      signedDigest(r.home.Settings, record),
 		approval:    record.Approval,
 		result:      record.Result,
 		isOverruled: record.Overruled != nil,
 		isDenied:    record.Decision == effect.Deny,
 		hasError:    record.Error != "",
+		needsOrder:  NeedsOrder(record),
 	}
 	if record.Response != nil {
 		summary.response = ResponseDigest(record.Response)
@@ -184,12 +187,16 @@ type Entry struct {
 	At      time.Time       // when the region recorded it
 	Data    pci.Value       // payload.data
 	Verdict outcome.Verdict // "" unless the proof is a call
+
+	IsErased bool // an order of the region covers the proof
 }
 
 // Values of [Difference.What], besides the results of [Recorder.Compare].
 const (
 	Missing  = "missing from the log"
 	Unproven = "missing from the ledger"
+	// Unordered means that the texts of a call were removed, although the region has no erasure of it.
+	Unordered = "text, and no erasure covers the call; a restore may have lost it"
 )
 
 // CompareLog compares the calls in the log with their proofs. The caller passes the region's proofs, latest first.
@@ -216,6 +223,9 @@ func (r *Recorder) CompareLog(proofs iter.Seq2[Entry, error]) (matching int, dif
 		if !inEarlierLedger && !run.proven[id] && !unsubmitted[id] && !record.hasError {
 			run.differences = append(run.differences, Difference{id, record.at, Unproven})
 		}
+		if record.needsOrder && run.hasOwnEntry[id] {
+			run.differences = append(run.differences, Difference{id, record.at, Unordered})
+		}
 	}
 
 	slices.SortFunc(run.differences, func(a, b Difference) int {
@@ -232,6 +242,7 @@ type comparison struct {
 	records      map[string]*recordSummary // by ID
 	oldestLogged string                    // older proofs are not compared
 	proven       map[string]bool           // by ID
+	hasOwnEntry  map[string]bool           // the same, without the calls of which only a result was read
 	oldestProven string
 
 	matching    int
@@ -264,7 +275,7 @@ func (c *comparison) readLog() error {
 // compareWithLedger compares each call with its latest proof. It stops at the first entry that is older than the log.
 func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
 	homeID := c.recorder.home.ID()
-	c.proven = map[string]bool{}
+	c.proven, c.hasOwnEntry = map[string]bool{}, map[string]bool{}
 	for entry, err := range proofs {
 		if err != nil {
 			return err
@@ -277,6 +288,10 @@ func (c *comparison) compareWithLedger(proofs iter.Seq2[Entry, error]) error {
 		proof.Verdict = entry.Verdict
 		isOwn := proof.ID != "" && proof.homeID == homeID
 		inPeriod := c.oldestLogged <= proof.At && proof.At <= c.began
+		if record := c.records[proof.ID]; isOwn && record != nil && record.needsOrder {
+			record.needsOrder = !entry.IsErased
+			c.hasOwnEntry[record.id] = c.hasOwnEntry[record.id] || entry.Verdict != ""
+		}
 		if !isOwn || !inPeriod || c.proven[proof.ID] {
 			continue
 		}

@@ -68,16 +68,17 @@ func (att *Attempt) addToEarlierCalls(tx *store.Tx, record string) {
 // EarlierCalls returns the calls of a conversation that have run or may be running.
 func (r *Recorder) EarlierCalls(call *policy.Call) ([]condition.EarlierCall, error) {
 	var stored []store.EarlierCall
-	var complete bool
+	complete := true
 	var first *Pending
 	repeated := map[string]bool{} // the records that a repeat of this call would share; see [isRepeat]
 
 	probe := r.newUnevaluatedAttempt(call)
 	err := r.home.Store.View(func(tx *store.Tx) {
-		ofSession, isSessionComplete := tx.EarlierCalls(call.Session)
-		ofOwner, isOwnerComplete := tx.EarlierCalls(historyKey(r.home.Settings, call))
-		stored = slices.Concat(ofSession, ofOwner)
-		complete = isSessionComplete && isOwnerComplete
+		keys := []string{store.ErasedSession(call.Session), call.Session, historyKey(r.home.Settings, call)}
+		for _, key := range keys {
+			some, hasAll := tx.EarlierCalls(key)
+			stored, complete = append(stored, some...), complete && hasAll
+		}
 
 		first = r.findFirstIntegration(tx, probe)
 		for _, pending := range pendingWithSameKey(tx, call) {

@@ -35,6 +35,7 @@ type Pending struct {
 	Interrupted  bool            `json:"interrupted,omitempty"`   // see [Recorder.storeInterruption]
 	TurnEnded    bool            `json:"turn_ended,omitempty"`    // its transcript has been searched for a refusal
 	OtherRegion  bool            `json:"other_region,omitempty"`  // see [Recorder.QueueForOldRegion]
+	Erased       bool            `json:"erased,omitempty"`        // see [Recorder.Erase]
 	Private      bool            `json:"private,omitempty"`       // the result may quote a memory
 	SendsOutput  bool            `json:"sends_output,omitempty"`  // even if the record is not a full one
 	ViolatedRule string          `json:"violated_rule,omitempty"` // rule that denies the call or requires approval
@@ -137,8 +138,10 @@ func (r *Recorder) IsRunning(att *Attempt, logID string) (running bool) {
 
 // pendingWithSameKey returns the pending calls with the session and the key of a call, oldest first.
 func pendingWithSameKey(tx *store.Tx, call *policy.Call) []*Pending {
-	rows := tx.PendingWithKey(pendingKey(call))
-	return decodePending(slices.DeleteFunc(rows, func(row store.Pending) bool { return row.Session != call.Session }))
+	inOtherSession := func(row store.Pending) bool {
+		return row.Session != call.Session && row.Session != store.ErasedSession(call.Session)
+	}
+	return decodePending(slices.DeleteFunc(tx.PendingWithKey(pendingKey(call)), inOtherSession))
 }
 
 // pendingToolCalls returns the pending tool calls of all sessions.
@@ -229,6 +232,9 @@ func (r *Recorder) moveToOutbox(
 	}
 
 	result.ID = pending.Record
+	if pending.Erased {
+		result = result.WithoutTexts(store.Erased{})
+	}
 	tx.Log(result)
 	tx.DeletePending(pending.Key, pending.Record)
 	tx.FinishEarlier(pending.Record, result.Result, pending.InputChanged)
@@ -247,6 +253,9 @@ func (r *Recorder) moveToOutbox(
 	// The machine may have a new name by now. But a call in the ledger keeps the old one: its first step has
 	// opened a session in the ledger, and only the agent that opened a session may continue it.
 	item := pending.outboxItem(store.ItemCall, step)
+	if pending.Erased {
+		outbox.RemoveTexts(item)
+	}
 	if !pending.InLedger() {
 		item.Agent = settings.AgentIDOnMachine(item.Agent, r.home.Config.Name)
 	}

@@ -1,7 +1,6 @@
 package record
 
 import (
-	"encoding/hex"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -116,17 +115,20 @@ func (r *Recorder) newPending(att *Attempt) *Pending {
 // the ledger itself gets only a keyed tag of the conversation.
 func (r *Recorder) attachConversation(step *outbox.StepData, att *Attempt) {
 	call := att.Call
-	if call.Conversation != "" {
-		tag := r.home.CallSalt([]byte("conversation " + call.Conversation))
-		step.Conversation = hex.EncodeToString(tag[:16])
+	name := call.Conversation
+	if name != "" {
+		step.Conversation = r.home.ConversationTag(name)
 		step.Meta.CLISession = "" // it may be the same name
+	} else if call.HasErasableSession {
+		name = call.Session
+		step.Meta.CLISession = r.home.ConversationTag(name)
 	}
 
 	// A node rejects an attachment that seems to contain a secret, so such a name is hashed.
-	conversation := wire.Conversation{Name: call.Conversation}
+	conversation := wire.Conversation{Name: name}
 	isRefused := func() bool { return redact.NodeRefuses(string(homefile.Encode(conversation))) }
 	if isRefused() {
-		conversation.Name = wire.HashedName(call.Conversation)
+		conversation.Name = wire.HashedName(name)
 	}
 
 	// The context is sent only together with the input.

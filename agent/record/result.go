@@ -23,6 +23,7 @@ type Result struct {
 	Output      []byte // what the tool returned, or its error; usually JSON
 
 	UncheckedWarning string // [Recorder.Finish] returns it if the guard has never seen the call
+	IfErased         func() // [Recorder.Finish] calls it if the call was erased while it ran; it may be nil
 }
 
 // resultReport is a reported result, with all that is too slow to compute while the store is locked.
@@ -36,7 +37,9 @@ type resultReport struct {
 	name        string   // see [Result.name]
 	reevaluated *Attempt // the call with the input that ran; nil unless [errNeedsRuling] has asked for it
 
-	warning string // [Recorder.storeResult] sets it
+	// [Recorder.storeResult] sets these.
+	warning  string
+	isErased bool
 }
 
 // errNeedsRuling aborts a transaction that finds no ruling for the input that ran.
@@ -70,6 +73,10 @@ func (r *Recorder) Finish(
 	if err != nil {
 		return "", err
 	}
+
+	if report.isErased && result.IfErased != nil {
+		result.IfErased()
+	}
 	return report.warning, nil
 }
 
@@ -95,13 +102,15 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 		return nil
 	}
 
+	report.isErased = pending != nil && pending.Erased
 	if report.result.NotRun && pending != nil {
 		return r.completeNotRun(tx, pending, store.ResultBlocked, "the application did not run a tool call")
 	}
 
 	// Some CLIs omit the input of a failed call, and the gateway never has it. A missing input does not count as
-	// changed.
-	inputChanged := pending != nil && pending.Input != report.inputDigest && len(call.Input.Fields()) > 0
+	// changed. Nor does that of an erased call, whose line is sealed.
+	inputChanged := pending != nil && !pending.Erased && pending.Input != report.inputDigest &&
+		len(call.Input.Fields()) > 0
 	if (pending == nil || inputChanged) && report.reevaluated == nil {
 		return errNeedsRuling
 	}
@@ -137,6 +146,9 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport) error {
 
 	// A command that times out again and again is a loop too. Its late result is not another call.
 	turn := tx.Turn(call.Session)
+	if pending.Erased {
+		turn = tx.Turn(pending.CLI) // it may have lost its name
+	}
 	if !pending.Interrupted {
 		line.Wasted = report.observation.addTo(turn)
 		report.warning = cmp.Or(report.warning, loopWarning(turn, call.Tool))

@@ -162,6 +162,12 @@ func (s *Settings) CallSalt(call []byte) [32]byte {
 	return [32]byte(mac(key, append([]byte("bizra-call:"), call...)))
 }
 
+// ConversationTag returns what the ledger has in place of a conversation's name.
+func (s *Settings) ConversationTag(name string) string {
+	tag := s.CallSalt([]byte("conversation " + name))
+	return hex.EncodeToString(tag[:16])
+}
+
 // Glob returns the paths of the files in the home that match a pattern.
 func (s *Settings) Glob(pattern ...string) []string {
 	files, _ := fs.Glob(os.DirFS(s.Dir), filepath.Join(pattern...)) // the patterns are valid

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
@@ -175,6 +176,7 @@ func (s *Sidecar) prepareToJoin(ctx context.Context, invitation string) error {
 // background.
 func (s *Sidecar) startGovernor(ctx context.Context) {
 	s.governor = govern.New(s.home)
+	erasure.Enable(s.home)
 	s.governor.OwnCalls()
 
 	// A service that restarts must get the drain lock back, so this process never holds it for long if one is

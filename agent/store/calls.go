@@ -33,7 +33,7 @@ func (tx *Tx) PendingOffered(tool string) []Pending {
 
 // PendingIn returns the pending calls of a CLI session, oldest first.
 func (tx *Tx) PendingIn(session string) []Pending {
-	return tx.queryPending("WHERE session = ?", session)
+	return tx.queryPending("WHERE session IN (?, ?)", session, ErasedSession(session))
 }
 
 // AllPending returns all pending calls, oldest first.
@@ -132,5 +132,11 @@ func (tx *Tx) TurnSummary(project string) (memo TurnSummary) {
 	return memo
 }
 
-// PutTurnSummary replaces the summary of its project.
-func (tx *Tx) PutTurnSummary(memo *TurnSummary) { tx.setState("memo "+memo.Project, memo) }
+// PutTurnSummary replaces the summary of its project. One without denials says nothing, and is not stored.
+func (tx *Tx) PutTurnSummary(memo *TurnSummary) {
+	if len(memo.Denials) == 0 {
+		tx.exec("DELETE FROM state WHERE name = ?", "memo "+memo.Project)
+		return
+	}
+	tx.setState("memo "+memo.Project, memo)
+}

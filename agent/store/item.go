@@ -42,6 +42,7 @@ type Item struct {
 	Spent  budget.Amount `json:"spent,omitzero"` // data.spent of the step
 	Serial Serial        `json:"serial,omitzero"`
 
+	Erased     bool    `json:"erased,omitempty"`     // an erasure has removed the attachments of its step
 	Proofs     []Proof `json:"proofs,omitempty"`     // of the step, and then of its stand-in
 	Problem    string  `json:"problem,omitempty"`    // why the region did not take its step
 	Unreadable string  `json:"unreadable,omitempty"` // the step of a rejected item, if it could not be decoded

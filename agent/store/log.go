@@ -47,6 +47,14 @@ func (tx *Tx) LogIsComplete() bool {
 	return tx.queryRow("SELECT max(position) FROM log").number(0) <= logBytesMax
 }
 
+// OldestLine returns the first line of the log, or nil.
+func (tx *Tx) OldestLine() *LogLine {
+	for _, stored := range tx.queryLines("ORDER BY position LIMIT 1") {
+		return parseLine(stored.data)
+	}
+	return nil
+}
+
 type storedLine struct {
 	position int64
 	data     []byte
@@ -143,7 +151,7 @@ func (s *Store) ReadLog(cursor string, limit int, each func(*LogLine) error) (ne
 	var page []storedLine
 	err = s.View(func(tx *Tx) {
 		last := tx.queryLines("WHERE position = ?", after)
-		if len(last) == 0 || last[0].cursor() != cursor {
+		if len(last) == 0 || (last[0].cursor() != cursor && parseLine(last[0].data).Erased == nil) {
 			after = 0
 		}
 		page = tx.queryLines("WHERE position > ? ORDER BY position LIMIT ?", after, int64(limit))
@@ -156,12 +164,13 @@ func (s *Store) ReadLog(cursor string, limit int, each func(*LogLine) error) (ne
 	}
 
 	for _, stored := range page {
-		// A position counts bytes, so it shows if a damaged page hides lines.
-		followsGap := after > 0 && stored.position-int64(len(stored.data)) != after
+		// A position counts bytes, so it shows if a damaged page hides lines. An erasure changes a line's length.
+		line := parseLine(stored.data)
+		followsGap := after > 0 && stored.position-int64(len(stored.data)) != after && line.Erased == nil
 		if followsGap && hasChecksum(string(stored.data)) {
 			err = each(&LogLine{first: stored.data, IsDamaged: true})
 		}
-		if err := cmp.Or(err, each(parseLine(stored.data))); err != nil {
+		if err := cmp.Or(err, each(line)); err != nil {
 			return cursor, err
 		}
 		after = stored.position

@@ -74,6 +74,10 @@ type LogLine struct {
 	Overruled *Ruling `json:"overruled,omitempty"`
 	Error     string  `json:"error,omitempty"` // error of the hook
 
+	// Erased is set if the line's texts were removed. A first line then has a keyed digest of what remains as its Seal.
+	Erased *Erased `json:"erased,omitempty"`
+	Seal   string  `json:"seal,omitempty"`
+
 	IsDamaged bool `json:"-"` // the stored line is not what was written
 
 	first []byte // first line; nil before the record is in the log

@@ -87,15 +87,20 @@ func (tx *Tx) ForgetOrigins(now time.Time) {
 		}
 
 		name := oldest.text(0)
-		tx.exec("DELETE FROM origins WHERE conversation = ?", name)
-		tx.setState(stateOriginsBytes, tx.originsBytes()-oldest.number(1))
+		tx.evictOrigins(name, oldest.number(1))
 		if expired {
+			tx.exec("DELETE FROM origins WHERE conversation = ?", name)
 			tx.exec("DELETE FROM conversations WHERE name = ?", name)
-			continue
 		}
-
-		// Without the marker, an attacker could make a conversation look new by flooding others.
-		tx.Origins(name).Put(evictedPart, []byte{1})
-		tx.exec("UPDATE conversations SET bytes = 0 WHERE name = ?", name)
 	}
+}
+
+// evictOrigins replaces the parts of a conversation, which have a size, with the marker.
+func (tx *Tx) evictOrigins(name string, size int64) {
+	tx.exec("DELETE FROM origins WHERE conversation = ?", name)
+	tx.setState(stateOriginsBytes, tx.originsBytes()-size)
+
+	// Without the marker, an attacker could make a conversation look new by flooding others.
+	tx.Origins(name).Put(evictedPart, []byte{1})
+	tx.exec("UPDATE conversations SET bytes = 0 WHERE name = ?", name)
 }

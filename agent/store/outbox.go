@@ -63,6 +63,12 @@ func (tx *Tx) ReplaceItem(item *Item) {
 	tx.exec("UPDATE outbox SET agent = ?, item = ? WHERE seq = ?", item.Agent, item.withoutStep(), int64(item.Seq)) //nolint:gosec // a rowid
 }
 
+// ReplaceStep changes an item with its step.
+func (tx *Tx) ReplaceStep(item *Item) {
+	tx.ReplaceItem(item)
+	tx.exec("UPDATE outbox SET steps = ? WHERE seq = ?", asJSON(item.Step), int64(item.Seq)) //nolint:gosec // a rowid
+}
+
 // DeleteItem deletes an item that the ledger has.
 func (tx *Tx) DeleteItem(seq uint64) {
 	tx.exec("DELETE FROM outbox WHERE seq = ?", int64(seq)) //nolint:gosec // a rowid

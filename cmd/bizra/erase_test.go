@@ -409,8 +409,8 @@ func TestErase_ShowsWhoseConversationItIs(t *testing.T) {
 	}
 }
 
-// Without a count, the command can't tell a session from a conversation, and erases only the copies.
-func TestErase_FailsIfSessionCannotBeCounted(t *testing.T) {
+// Without a count, only its calls show that a name is a session's.
+func TestErase_FindsSessionThatCannotBeCounted(t *testing.T) {
 	v := startAgingVoter(t, 0, retention.NoArchive)
 	v.refund("tried", "order-a")
 	v.refund("again", "order-a")
@@ -425,5 +425,7 @@ func TestErase_FailsIfSessionCannotBeCounted(t *testing.T) {
 	}))
 	defer proxy.Close()
 
-	v.mustErase(root.ExitFailure, "--session", "again", "--node", proxy.URL)
+	v.mustErase(root.ExitFailure, "--session", "unknown", "--node", proxy.URL)
+	v.mustErase(root.ExitOK, "--session", "again", "--node", proxy.URL)
+	check.Equal(t, v.archiveHas("order-a"), false)
 }

@@ -1,8 +1,11 @@
 package attachmentstore
 
 import (
+	"cmp"
+	"context"
 	"crypto/sha256"
 	"math"
+	"slices"
 
 	"github.com/bizra/bizra/protocol/attachment"
 )
@@ -61,4 +64,31 @@ func (s *Store) Scan(keys []Key, visit ScanFunc) error {
 		}
 		return false
 	})
+}
+
+// Find returns the entries that have an attachment whose text matches, in order. Unlike [Store.Scan], it needs no keys.
+// It returns [ErrDamaged] if damage may hide one.
+func (s *Store) Find(ctx context.Context, matches func(text []byte) bool) ([]int64, error) {
+	s.pruneMu.RLock()
+	defer s.pruneMu.RUnlock()
+
+	var entries []int64
+	visit := func(_ int64, rec *parsedRecord) (isDamaged bool) {
+		if s.isErased(rec) {
+			return false
+		}
+		if matches(rec.body[attachment.SaltBytes:]) {
+			entries = append(entries, rec.entry)
+		}
+		return !rec.isIntact() && !s.isErased(rec) // an erasure may have begun meanwhile
+	}
+
+	for _, seg := range s.listSegments() {
+		if err := cmp.Or(ctx.Err(), s.scanSegment(&seg, visit)); err != nil {
+			return nil, err
+		}
+	}
+
+	slices.Sort(entries)
+	return slices.Compact(entries), nil
 }

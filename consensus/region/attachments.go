@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -187,6 +188,33 @@ func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	default:
 		return nil
 	}
+}
+
+// ExpireAttachments is [attachmentstore.Log.Expire]. It also keeps the attachments of permanent entries.
+func (r *Region) ExpireAttachments(ctx context.Context, expiry attachmentstore.Expiry) error {
+	if err := r.awaitAttachments(); err != nil {
+		return err
+	}
+	if r.attachmentLog.NeedsBefore(expiry.End) {
+		if err := r.CompactLog(ctx); err != nil {
+			return err
+		}
+	}
+
+	permanent, err := r.permanentEntries()
+	if err != nil {
+		return err
+	}
+	maps.Copy(expiry.Keep, permanent)
+	return r.attachmentLog.Expire(ctx, expiry)
+}
+
+// FindAttachments is [attachmentstore.Store.Find].
+func (r *Region) FindAttachments(ctx context.Context, matches func(text []byte) bool) ([]int64, error) {
+	if err := r.awaitAttachments(); err != nil {
+		return nil, err
+	}
+	return r.attachmentLog.Attachments.Find(ctx, matches)
 }
 
 // permanentEntries returns the indexes of the ledger entries that survive pruning; see [fsm.View.PermanentEntries].

@@ -20,6 +20,7 @@ const releaseInterval = time.Minute
 type pendingErasure struct {
 	fromEntry    atomic.Int64  // the first ledger entry whose erasure may not have reached the store; 0: none
 	releaseIndex atomic.Uint64 // the Raft index up to which staged attachments must be released; 0: none
+	completed    atomic.Int64  // see [ReplicaStatus.ErasedThrough]
 
 	// Only [Region.runMaintenance] uses these.
 	latestEntry int64 // the ledger entry of the latest erasure that has reached the store
@@ -170,6 +171,8 @@ func (r *Region) logCompletedErasures() {
 			if r.cfg.AwaitErased != nil && r.cfg.AwaitErased(r.ctx, report.entry) != nil {
 				return // the next start reports it
 			}
+
+			r.erasure.completed.Store(report.entry)
 			if kept := r.remainingKeptTexts(); len(kept) > 0 {
 				r.cfg.Logger.Warn("erased texts may remain in files that a repair has kept: delete them",
 					"entry", report.entry, "attachments", report.overwritten, "paths", kept)

@@ -26,6 +26,7 @@ type ReplicaStatus struct {
 	Servers       []raft.Server
 	LastContact   time.Time // with the leader; zero on the leader
 
+	ErasedThrough    int64  // the entry of the latest erasure that this voter has completed since its start
 	AttachmentDamage error  // which attachment file is known to be damaged, or nil
 	StateDamage      string // which file of the state is known to be damaged, or ""
 
@@ -58,6 +59,7 @@ func (r *Region) Status() ReplicaStatus {
 		return status
 	}
 
+	status.ErasedThrough = r.erasure.completed.Load()
 	status.AttachmentDamage = r.attachmentLog.Attachments.Damage()
 	status.StateDamage = r.knownStateDamage()
 	status.KeptTexts = r.remainingKeptTexts()

@@ -82,7 +82,8 @@ type NodeStatus struct {
 	AttachmentsDamaged bool   `cbor:"23,keyasint,omitempty"` // see [region.ReplicaStatus.AttachmentDamage]
 	StateDamage        string `cbor:"24,keyasint,omitempty"` // see [region.ReplicaStatus.StateDamage]
 
-	KeptTexts []string `cbor:"26,keyasint,omitempty"` // see [region.FindKeptTexts]
+	KeptTexts     []string `cbor:"26,keyasint,omitempty"` // see [region.FindKeptTexts]
+	ErasedThrough *int64   `cbor:"27,keyasint,omitempty"` // see [region.ReplicaStatus.ErasedThrough]; nil from 0.1.0
 
 	Survey *Survey `cbor:"25,keyasint,omitempty"` // if the request asked for it
 }
@@ -240,6 +241,7 @@ func (c StatusConfig) buildStatus(ctx context.Context, request *statusRequest) (
 		Retention:    c.Retention,
 
 		AttachmentsDamaged: raftStatus.AttachmentDamage != nil,
+		ErasedThrough:      &raftStatus.ErasedThrough,
 		StateDamage:        raftStatus.StateDamage,
 		KeptTexts:          raftStatus.KeptTexts,
 	}

@@ -101,7 +101,7 @@ func (c EarlierCall) value() ref.Val {
 	args := valueOf(c.Args)
 	if c.Args.Kind() != pci.ObjectKind {
 		args = types.NewErr("the arguments of an earlier call were not stored: they were too long, " +
-			"contained a secret or were modified")
+			"contained a secret or were modified, or they are erased or expired; start a new conversation")
 	}
 
 	return types.NewRefValMap(types.DefaultTypeAdapter, map[ref.Val]ref.Val{

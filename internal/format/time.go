@@ -31,6 +31,15 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 		"2026-12-01 or 2026-12-01T14:00", text)
 }
 
+// CheckPeriod returns an error if a period has both ends, and no time is in it.
+func CheckPeriod(since, until time.Time) error {
+	if since.IsZero() || until.IsZero() || since.Before(until) {
+		return nil
+	}
+	return fmt.Errorf("the period is empty: it begins at %s, and ends before %s",
+		since.Format(time.RFC3339), until.Format(time.RFC3339))
+}
+
 // ParseDuration is [time.ParseDuration], but also reads whole days, such as 7d.
 func ParseDuration(text string) (time.Duration, error) {
 	if days, found := strings.CutSuffix(text, "d"); found {

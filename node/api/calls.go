@@ -69,6 +69,7 @@ func (a args) callQuery() wire.CallQuery {
 		After:   a.number(afterParam, 0),
 		Limit:   a.limit(),
 
+		Partial:       a["partial"] == "true",
 		LedgerSession: a["ledger_session"],
 		ByTime:        a["order"] == "time",
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"log/slog"
 	"time"
@@ -77,6 +78,10 @@ type Config struct {
 	Visitor ui.Approvals
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
+	// KeepDays returns the node's retention period, or 0. It may be nil.
+	KeepDays func() int
+	// FindAttachments implements [attachmentstore.Store.Find]. It may be nil.
+	FindAttachments func(ctx context.Context, matches func(text []byte) bool) ([]int64, error)
 	// CallIndex is the call index, or nil.
 	CallIndex *callindex.Index
 	// Memories reads the memory index. It may be nil.

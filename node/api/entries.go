@@ -355,7 +355,9 @@ func (v view) visibleEntry(r *http.Request, entry *entry.Entry, attested int64) 
 
 	shown.Analysis = entry.Analysis
 	shown.Sent = &wire.Sent{Name: data.At("name").String(), Reason: stringOrDigest(data.At("reason"))}
-	if shown.Session == "" {
+	if shown.Session != "" {
+		shown.Sent.Conversation = wire.ConversationTag(data)
+	} else {
 		shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
 			data.At("scope").String(), data.At("child").String(), data.At("conversation").String())
 	}

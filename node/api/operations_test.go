@@ -61,6 +61,8 @@ var operationIDs = map[string]string{
 	"GET /v1/certificates":              "listCertificates",
 	"GET /v1/attachments":               "listAttachments",
 	"GET /v1/attachments/count":         "countAttachments",
+	"GET /v1/attachments/entries":       "listConversationEntries",
+	"GET /v1/erasures":                  "listErasures",
 	"POST /v1/audits/{source}/{result}": "reportAudit",
 	"POST /v1/disk-checks/{id}":         "checkDisk",
 	"POST /v1/backups":                  "reportBackup",

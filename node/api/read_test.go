@@ -48,6 +48,8 @@ func TestReads(t *testing.T) {
 		{"/v1/attachments?from=-1", 400},
 		{"/v1/attachments/count?sha256=" + strings.Repeat(knownDigest+",", wire.CountedDigestsMax-1) + knownDigest, 401},
 		{"/v1/attachments/count?sha256=" + strings.Repeat(knownDigest+",", wire.CountedDigestsMax) + knownDigest, 400},
+		{"/v1/attachments/entries?conversation=chat", 401},
+		{"/v1/erasures?from=-1", 400},
 		{"/v1/sessions", 200},
 		{"/v1/sessions?limit=1&after=s", 200},
 		{"/v1/sessions?limit=0", 400},

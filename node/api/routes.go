@@ -264,6 +264,11 @@ func (s *Server) callRoutes() []route {
 		filters = append(filters, param{in: inQuery, name: f[0], description: f[1]})
 	}
 
+	filters = append(filters, param{
+		in: inQuery, name: "partial", choices: []string{"true", "false"},
+		description: "With `text`: also the calls that contain it only as a part of a word, or in a result",
+	})
+
 	page := append(slices.Clip(filters),
 		numberParam(beforeParam, "Only calls before the one with this number", numberMax),
 		numberParam(afterParam, "Only calls with a higher number, in the order they were recorded", numberMax),
@@ -353,6 +358,13 @@ func (s *Server) ledgerRoutes() []route {
 			numberParam(fromParam, "Index of the first entry", numberMax), consistency()).
 			withErrors(http.StatusGone),
 		s.countAttachmentsRoute(),
+		get(auth.Reader, "/v1/attachments/entries",
+			"List the entries whose attachments on this voter name a conversation",
+			wire.ConversationEntries{}, s.listConversationEntries,
+			param{in: inQuery, name: "conversation", description: "Name of the conversation"}, consistency()).
+			withErrors(http.StatusNotFound),
+		viewRoute(s, auth.Agent, "/v1/erasures", "List the signed erasures, which machines apply to their local logs",
+			s.listErasures, numberParam(fromParam, "Index of the first entry", numberMax)),
 		{
 			method:        http.MethodPost,
 			path:          "/v1/backups",

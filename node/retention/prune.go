@@ -49,6 +49,8 @@ type Ledger struct {
 	TrimIndex, TrimAttachments func(ctx context.Context, first int64) error
 	// TrimLog cuts Raft's log after entries were pruned. It may be nil.
 	TrimLog func(ctx context.Context) error
+	// Expire deletes the attachments of the entries before end, although the ledger begins at first. It may be nil.
+	Expire func(ctx context.Context, first, end int64) error
 }
 
 // Hold is something that must have entries before they are deleted.
@@ -81,9 +83,10 @@ type Pruner struct {
 	Attested func(region string, v *fsm.View) (int64, error)
 	Log      *slog.Logger
 
-	round    sync.Mutex          // held by Run; guards the next two fields
+	round    sync.Mutex          // held by Run; guards the next three fields
 	journal  *journal            // nil before the first round
 	contents map[string]contents // of the stores in Aside, by name
+	expired  arrival             // the day and the end of the last complete [Ledger.Expire]
 
 	mu        sync.Mutex
 	last      Progress
@@ -211,10 +214,30 @@ func (p *Pruner) pruneLedger(ctx context.Context, own *Ledger) (progress Progres
 		progress.recordBlocker(waitsFor, max(progress.LateDays, days.countCutsBetween(first, target)), why)
 	}
 
-	if err := own.checkArchive(ctx, &progress); err != nil && first > 0 {
+	hasExpired := p.expireAttachments(ctx, own, first, min(deletable, days.firstEntryToKeep()), &progress)
+	if err := own.checkArchive(ctx, &progress); err != nil && (first > 0 || hasExpired) {
 		progress.ArchiveFault = err.Error()
 	}
 	return progress
+}
+
+// expireAttachments deletes the attachments that are due, and reports whether this process has done that. Unlike
+// entries, they do not wait for a whole tile and a snapshot.
+func (p *Pruner) expireAttachments(ctx context.Context, own *Ledger, first, end int64, progress *Progress) bool {
+	due := arrival{Day: p.journal.Today, Size: end}
+	if own.Expire == nil || end == 0 || due == p.expired {
+		return own.Expire != nil && p.expired.Size > 0
+	}
+
+	err := own.Expire(ctx, first, end)
+	if err != nil && progress.WaitsFor == "" {
+		progress.recordBlocker(wire.WaitsForStore, 0, err)
+	}
+	if err == nil {
+		p.Log.Info("expired the attachments of old entries", "before", end)
+		p.expired = due
+	}
+	return p.expired.Size > 0
 }
 
 // checkArchive adds the state of the archive to the result of a round. A wrong directory must show today, not after

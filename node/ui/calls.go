@@ -30,7 +30,8 @@ type callsPage struct {
 
 	// Only for calls.
 	Bars       *bars
-	Unsearched bool // this node lacks the arguments of some calls, so a search may have missed them
+	Unsearched bool    // this node lacks the arguments of some calls, so a search may have missed them
+	Partial    *choice // the partial matches that the list leaves out, or nil
 
 	// Only for all entries.
 	Gates      []gateCount
@@ -63,7 +64,7 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 	}
 
 	page := &callsPage{
-		logPage: newLogPage("/calls", filters, "person", "tool", "rule", "session", "by", "until"),
+		logPage: newLogPage("/calls", filters, "person", "tool", "rule", "session", "by", "until", "partial"),
 		Local:   h.cfg.Calls != nil,
 	}
 	if req.state.err == nil {
@@ -86,6 +87,10 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 	}
 
 	page.Unsearched = list.Unsearched > 0
+	if list.Partial > 0 {
+		link := filters.urlWith("/calls", "partial", "true")
+		page.Partial = &choice{Text: list.PartialCalls[0].PartialMatch, Link: link}
+	}
 	for i := range list.Calls {
 		page.add(req.callRow(&list.Calls[i], filters))
 	}

@@ -25,7 +25,9 @@ type filter struct {
 }
 
 func filterNames() []string {
-	return []string{"since", "until", "agent", "person", "verdict", "effect", "by", "tool", "rule", "session", "text"}
+	return []string{
+		"since", "until", "agent", "person", "verdict", "effect", "by", "tool", "rule", "session", "text", "partial",
+	}
 }
 
 type filterError struct{ error }
@@ -52,6 +54,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		Rule:    get("rule"),
 		Session: get("session"),
 		Text:    get("text"),
+		Partial: get("partial") != "",
 		Limit:   rowsMax,
 	}
 
@@ -68,6 +71,10 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 				return nil, filterError{err}
 			}
 		}
+	}
+
+	if err := format.CheckPeriod(filters.query.Since, filters.query.Until); err != nil {
+		return nil, filterError{err}
 	}
 
 	if text := values.Get("before"); text != "" {
@@ -126,9 +133,12 @@ func (f *filter) urlWith(path, name, value string) string {
 func (f *filter) cliCommand(flags string) string {
 	parts := []string{"bizra log"}
 	for _, name := range filterNames() {
-		if v := f.values.Get(name); v != "" {
+		if v := f.values.Get(name); v != "" && name != "partial" {
 			parts = append(parts, "--"+name+" "+format.Shell(v))
 		}
+	}
+	if f.query.Partial && f.query.Text != "" {
+		parts = append(parts, "--partial")
 	}
 
 	parts = append(parts, fmt.Sprintf("-n %d", rowsMax))

@@ -27,6 +27,7 @@ const (
 const (
 	ArgumentsPrivate     = "private"     // the agent did not send them to the region
 	ArgumentsErased      = "erased"      // an operator erased them
+	ArgumentsExpired     = "expired"     // a retention period has ended, and no archive has them
 	ArgumentsUnavailable = "unavailable" // this node does not have the attachment; a voter may
 )
 
@@ -101,9 +102,12 @@ type Call struct {
 	Key         string `json:"key,omitempty"`     // idempotency key that the tool received
 	Output      string `json:"output,omitempty"`  // JSON; what the tool returned, as reported by the agent
 
+	// PartialMatch is set if a search has found its text only as a partial match. It is the word around that.
+	PartialMatch string `json:"partial_match,omitempty"`
+
 	InputDigest string `json:"input_digest,omitempty"` // SHA-256 of the attachment with the arguments, if they have one
 
-	// ArgumentsState explains why the arguments are missing: private, erased, or unavailable.
+	// ArgumentsState explains why the arguments are missing: private, erased, expired or unavailable.
 	ArgumentsState     string `json:"arguments_state,omitempty"`
 	ArgumentsTruncated bool   `json:"arguments_truncated,omitempty"` // lists truncate the arguments to 4 KiB
 	// ArgumentsInvalid is set if the input is not strictly valid JSON. Arguments then has its text as one string.
@@ -248,10 +252,20 @@ type CallPage struct {
 	// Unsearched is the number of calls that a search by text or conversation may have missed because this node does
 	// not have their attachments.
 	Unsearched int64 `json:"unsearched,omitempty"`
+	// Expired is the same for attachments that have expired without an archive.
+	Expired int64 `json:"expired,omitempty"`
+
+	// Partial is the number of partial matches that the page leaves out, and PartialCalls has the first of them; see
+	// [CallQuery.Partial].
+	Partial      int64  `json:"partial,omitempty"`
+	PartialCalls []Call `json:"partial_calls,omitempty"`
 
 	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index is behind the ledger
 	FirstEntry int64     `json:"first_entry,omitempty"` // first available entry, if earlier ones were pruned
 }
+
+// PartialCallsMax limits [CallPage.PartialCalls].
+const PartialCallsMax = 10
 
 // IndexLag describes how far a node's index is behind the ledger.
 type IndexLag struct {
@@ -328,7 +342,10 @@ type CallQuery struct {
 	Dir           string // the call ran in this directory or below it; only for the log of a machine
 	Result        string
 	Text          string // whole words or values in the command, arguments or context; see calls.ParseTerms
-	Before        int64  // only calls before the one with this number
+	// Partial also selects the calls that have Text only as a part of a word, in another Unicode form, percent-encoded,
+	// or in a result, a reason, a description, a key or the conversation's name.
+	Partial bool
+	Before  int64 // only calls before the one with this number
 	// After selects calls with a greater number, in ascending order. This includes old calls that arrive late.
 	After int64
 	// ByTime makes After the opposite of Before: it selects the calls after that one in time, oldest first.

@@ -154,6 +154,8 @@ type Sent struct {
 	// Name is the name of a branch, pattern, or voter, or the agent or owner that an action applies to.
 	Name   string `json:"name,omitempty"`
 	Reason string `json:"reason,omitempty"`
+
+	Conversation string `json:"conversation,omitempty"` // see [ConversationTag]
 }
 
 // Entries is one page of entries.

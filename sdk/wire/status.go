@@ -291,6 +291,8 @@ type VoterStatus struct {
 	// KeptTexts has the paths on the voter where a repair has kept attachments that it could not recover. No erasure
 	// reaches them. It is also set for this node.
 	KeptTexts []string `json:"kept_texts,omitempty"`
+	// ErasedThrough is the entry of the latest erasure that the voter has completed, or nil if it does not say.
+	ErasedThrough *int64 `json:"erased_through,omitempty"`
 	// AttachmentsDamaged is set if the voter has found that it has lost attachments. It is also set for this node.
 	AttachmentsDamaged bool `json:"attachments_damaged,omitempty"`
 	// StateDamage names the damage that the voter has found in its state, if any. It is also set for this node.

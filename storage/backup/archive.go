@@ -409,3 +409,45 @@ func (a *Archive) PrunedAttachments(
 	}
 	return signed, next, nil
 }
+
+// ErrExpiredNotArchived means that a node cannot read expired attachments.
+var ErrExpiredNotArchived = errors.New("the attachments have expired on this voter, and its archive lacks them")
+
+// ExpiredAttachments is [Archive.PrunedAttachments] for entries that the node still has. So these cannot show that the
+// archive is not mounted.
+func (a *Archive) ExpiredAttachments(
+	view ledger.View, erasures []entry.Erasure, first, last, bytesMax int64,
+) ([]attachmentstore.Record, int64, error) {
+	ctx := context.Background()
+	certified, err := readWithin(ctx, a, readTimeout, func() (*checkpoint.Checkpoint, error) {
+		return a.dir.latestCheckpoint(ctx)
+	})
+	if err != nil || certified.Size <= first {
+		return nil, 0, ErrExpiredNotArchived
+	}
+	return a.PrunedAttachments(view, erasures, first, min(last, certified.Size-1), bytesMax)
+}
+
+// HasAttachments returns an error unless the archive has a voter's attachments of the entries in [from, to).
+func (a *Archive) HasAttachments(
+	ctx context.Context, state fsm.ViewOpener, attachments AttachmentReader, from, to int64,
+) error {
+	if _, err := a.Start(ctx); err != nil {
+		return err
+	}
+
+	certified, err := readWithin(ctx, a, bulkReadTimeout, func() (*checkpoint.Checkpoint, error) {
+		return a.dir.verifiedCheckpoint(ctx, state)
+	})
+	if err == nil && certified.Size < to {
+		err = fmt.Errorf("it has only %s", format.Count(certified.Size, "entry", "entries"))
+	}
+	if err == nil {
+		_, err = a.coversAttachments(ctx, attachments, from, to)
+	}
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return fmt.Errorf("expired attachments wait for the archive: run `bizra ledger backup --out %s`: %w",
+			format.Shell(string(a.dir)), err)
+	}
+	return nil
+}

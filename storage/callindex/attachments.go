@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/calls"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // erased has what the ledger's erasures name, so that a node without attachments can say that they were erased too.
@@ -29,6 +30,9 @@ type Attachments struct {
 	// Scan implements [attachmentstore.Store.Scan]. What it omits is read with Of. It may be nil.
 	Scan func(keys []attachmentstore.Key, visit attachmentstore.ScanFunc) error
 }
+
+// ErrExpired is the error of [Attachments.Of] if the attachments have expired, and no archive has them.
+var ErrExpired = errors.New("the attachments have expired")
 
 // UseAttachments sets the source of the arguments, descriptions and reasons of calls.
 func (x *Index) UseAttachments(source Attachments) { x.attachments.Store(&source) }
@@ -62,8 +66,23 @@ func (x *Index) readAttachments(ctx context.Context, rows ...*Row) error {
 			return err
 		}
 		row.maskLocalArguments()
+
+		if row.ArgumentsState == wire.ArgumentsUnavailable && x.hasExpired(row) {
+			row.ArgumentsState = wire.ArgumentsExpired
+		}
 	}
 	return nil
+}
+
+// hasExpired reports whether a retention period is why a row with an entry lacks an attachment.
+func (x *Index) hasExpired(row *Row) bool {
+	source := x.attachments.Load()
+	if source == nil || row.Entry == nil {
+		return false
+	}
+
+	_, err := source.Of(*row.Entry)
+	return errors.Is(err, ErrExpired)
 }
 
 // readTexts reads the attachments of rows in one scan, and returns most of them by their SHA-256.

@@ -53,7 +53,7 @@ func (x *Index) scanAgents(ctx context.Context, q wire.CallQuery) (*wire.Calling
 	agents := []wire.AgentCalls{}
 	places := map[string]int{}
 	scanned, err := x.scan(ctx, q, scanBatch, func(row *Row) bool {
-		if row.IsEvent() {
+		if row.IsEvent() || (row.PartialMatch != "" && !q.Partial) {
 			return true
 		}
 
@@ -77,7 +77,8 @@ func (x *Index) scanAgents(ctx context.Context, q wire.CallQuery) (*wire.Calling
 	slices.SortFunc(agents, func(a, b wire.AgentCalls) int {
 		return cmp.Or(cmp.Compare(b.Calls, a.Calls), cmp.Compare(a.AgentID, b.AgentID))
 	})
-	return &wire.CallingAgents{Agents: agents, Complete: scanned.next == 0 && scanned.unsearched == 0}, err
+	isComplete := scanned.next == 0 && scanned.unsearched+scanned.expired == 0
+	return &wire.CallingAgents{Agents: agents, Complete: isComplete}, err
 }
 
 // CountsMax is the largest number of counts in one result.

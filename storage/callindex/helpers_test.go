@@ -6,6 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -67,7 +68,7 @@ func newActiveIndex(t testing.TB) *Index {
 	return x
 }
 
-func indexLedger(t testing.TB, x *Index, l Ledger) {
+func indexLedger(t testing.TB, x *Index, l fsm.ViewOpener) {
 	t.Helper()
 	for {
 		_, more, err := x.indexNextBatch(t.Context(), l, -1)

@@ -36,7 +36,7 @@ import (
 )
 
 const (
-	formVersion   = 34                    // version of the tables; see migrate.go
+	formVersion   = 35                    // version of the tables; see migrate.go
 	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second

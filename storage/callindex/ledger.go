@@ -53,7 +53,9 @@ func (x *Index) Follow(ctx context.Context, source Ledger, failed func(error)) {
 		if place := w.Cursor(cursorLedger); place != "" {
 			var next int64
 			_, _ = fmt.Sscan(place, &next) // an unreadable cursor is handled later
-			x.entries.Store(next)
+			if w.Cursor(cursorRelinked) == "" {
+				x.entries.Store(next)
+			}
 			x.want()
 		}
 		return nil
@@ -200,13 +202,14 @@ func (x *Index) indexNextBatch(
 	}
 
 	var build int64
+	isRelinking := false
 	err = x.Write(ctx, func(w *Writer) (err error) {
 		build = x.builds.Load()
 		if next, err = w.nextEntryToIndex(view, size); err != nil {
 			return err
 		}
-		if next == size {
-			return nil
+		if isRelinking, err = w.relink(view, size); err != nil || isRelinking || next == size {
+			return err
 		}
 
 		batch, err := x.readBatch(view, next, size)
@@ -221,8 +224,8 @@ func (x *Index) indexNextBatch(
 	if errors.Is(err, errOtherLedger) && x.mustReopen() {
 		return x.indexNextBatch(ctx, ledger, -1)
 	}
-	if err != nil {
-		return last, false, err
+	if err != nil || isRelinking {
+		return last, err == nil, err
 	}
 
 	x.publishProgress(build, generations.ID(), next)
@@ -412,7 +415,7 @@ func (w *Writer) addFollowup(e *entry.Entry) error {
 		return nil
 	}
 
-	if changesFacets(followup) {
+	if changesFacets(followup) || changesProbe(followup) {
 		w.followed[followup.Call] = true
 	}
 

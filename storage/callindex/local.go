@@ -68,14 +68,27 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 	change(r)
 	if is := wordsOf(r, nil); is != was {
 		w.setWords(r.Ran, is)
-		w.followed[r.Awaits] = true
 	}
+	w.followed[r.Awaits] = true
 
 	w.flushCalls()
 	w.exec(`INSERT OR REPLACE INTO calls VALUES `+callColumns, w.appendColumns(nil, r)...)
-	w.newProbes = append(w.newProbes, r.Ran, probeOf(r))
+	w.newProbes = append(w.newProbes, r.Ran, probeOf(r, nil))
 	w.addToCounts(r, 1)
 	return w.err
+}
+
+// changeWithoutExport is [Writer.Change] for a change that a receiver must not get the call again for.
+func (w *Writer) changeWithoutExport(r *Row, change func(*Row)) error {
+	w.flushCalls()
+	isSent := w.queryValue(new(int), `SELECT 1 FROM sqlite_schema WHERE name = 'unsent'`) &&
+		!w.queryValue(new(int), `SELECT 1 FROM unsent WHERE number = ?`, r.Number)
+
+	err := w.Change(r, change)
+	if isSent {
+		w.exec(`DELETE FROM unsent WHERE number = ?`, r.Number)
+	}
+	return cmp.Or(err, w.err)
 }
 
 // Join connects a call of the machine's log with its ledger entry. If the index has that entry's row, the call takes
@@ -158,6 +171,8 @@ func (r *Row) mergeEntryRow(of *Row) {
 		r.InputSum = of.InputSum
 		r.ArgumentsState = of.ArgumentsState
 	}
+	r.ConversationSum = of.ConversationSum
+	r.OutputSum = of.OutputSum
 
 	r.Grant = of.Grant
 	r.Standing = of.Standing

@@ -114,7 +114,7 @@ func (w *Writer) convertFirstVersion() error {
 	if w.queryValue(new(int), `SELECT 1 FROM sqlite_schema WHERE name = 'unsent'`) {
 		w.exec(markTrigger("DELETE", "unsent"))
 	}
-	w.exec(beginConversion + versionStatements())
+	w.exec(beginConversion + beginRelinking + versionStatements())
 	return w.err
 }
 
@@ -140,7 +140,7 @@ func (x *Index) Convert(ctx context.Context) error {
 		w.visitRows(func(row *Row, followup *calls.Followup) {
 			lowest = row.Ran
 			w.setWords(row.Ran, wordsOf(row, followup))
-			w.newProbes = append(w.newProbes, row.Ran, probeOf(row))
+			w.newProbes = append(w.newProbes, row.Ran, probeOf(row, followup))
 		}, `FROM calls c WHERE ran < ? ORDER BY ran DESC LIMIT ?`, w.cursorIndex(cursorUnconverted), entriesAtATime)
 
 		return w.SetCursor(cursorUnconverted, strconv.FormatInt(lowest, 10)) == nil && lowest != 0

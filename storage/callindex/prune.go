@@ -86,6 +86,18 @@ func (x *Index) PruneBefore(ctx context.Context, first int64) error {
 // KeepDays is [Index.PruneBefore] for a machine without a ledger. It keeps the latest day with calls, and the given
 // number of earlier ones. Days without calls do not count, so a clock's jump costs one day.
 func (x *Index) KeepDays(ctx context.Context, days int) error {
+	oldest, err := x.OldestKeptDay(ctx, days)
+	if err != nil {
+		return err
+	}
+	if err := x.pruneSlots(ctx, slotOf(oldest), math.MaxInt64); err != nil {
+		return err
+	}
+	return x.Shrink(ctx)
+}
+
+// OldestKeptDay returns the beginning of the oldest day that [Index.KeepDays] keeps.
+func (x *Index) OldestKeptDay(ctx context.Context, days int) (time.Time, error) {
 	const day = 24 * time.Hour
 
 	oldest, err := x.queryNumber(ctx, `WITH RECURSIVE days(start) AS (
@@ -93,13 +105,7 @@ func (x *Index) KeepDays(ctx context.Context, days int) error {
 			UNION ALL
 			SELECT (SELECT max(ran) FROM calls WHERE ran < start) / ?1 * ?1 FROM days WHERE start IS NOT NULL LIMIT ?2
 		) SELECT coalesce(min(start), 0) FROM days`, day.Milliseconds()*numbersPerMilli, days+1)
-	if err != nil {
-		return err
-	}
-	if err := x.pruneSlots(ctx, slotOf(time.UnixMilli(oldest/numbersPerMilli)), math.MaxInt64); err != nil {
-		return err
-	}
-	return x.Shrink(ctx)
+	return time.UnixMilli(oldest / numbersPerMilli), err
 }
 
 // pruneSlots deletes the sums and the logged calls before a slot, except calls with an entry from first on. The entry

@@ -21,38 +21,66 @@ const (
 // [wire.CallPage.Next] says that more follow.
 func (x *Index) List(ctx context.Context, q wire.CallQuery) (*wire.CallPage, error) {
 	limit := cmp.Or(q.Limit, wire.PageItemsDefault)
-	var rows []*Row
+	page := &wire.CallPage{}
+
+	// The partial matches after the last row belong to the next page, if there is one.
+	var rows, partial []*Row
+	var partialCount int64
 	scanned, err := x.scan(ctx, q, limit+1, func(row *Row) bool {
-		rows = append(rows, row)
+		if row.PartialMatch == "" || q.Partial {
+			if rows = append(rows, row); len(rows) <= limit {
+				page.Partial = partialCount
+			}
+		} else if partialCount++; partialCount <= wire.PartialCallsMax {
+			partial = append(partial, row)
+		}
 		return len(rows) <= limit
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	page := &wire.CallPage{Next: scanned.next, Unsearched: scanned.unsearched}
+	page.Next, page.Unsearched, page.Expired = scanned.next, scanned.unsearched, scanned.expired
 	if len(rows) > limit {
 		rows = rows[:limit]
 		page.Next = rows[limit-1].Number
-	}
-	if err := x.readAttachments(ctx, rows...); err != nil {
-		return nil, err
+	} else {
+		page.Partial = partialCount
 	}
 
-	page.Calls = make([]wire.Call, len(rows))
-	for i, row := range rows {
-		calls.Shorten(&row.Call)
-		page.Calls[i] = row.Call
+	if page.Calls, err = x.toListed(ctx, rows); err != nil {
+		return nil, err
+	}
+	if page.Partial > 0 {
+		page.PartialCalls, err = x.toListed(ctx, partial[:min(page.Partial, wire.PartialCallsMax)])
+	}
+	if err != nil {
+		return nil, err
 	}
 
 	page.FirstEntry, err = x.First(ctx)
 	return page, err
 }
 
+// toListed returns the calls of rows as a list shows them.
+func (x *Index) toListed(ctx context.Context, rows []*Row) ([]wire.Call, error) {
+	if err := x.readAttachments(ctx, rows...); err != nil {
+		return nil, err
+	}
+
+	listed := make([]wire.Call, len(rows))
+	for i, row := range rows {
+		calls.Shorten(&row.Call)
+		listed[i] = row.Call
+	}
+	return listed, nil
+}
+
 // scanResult says how far [Index.scan] got.
 type scanResult struct {
 	next       int64 // the number of the last call that was read, if a limit has ended the scan
 	unsearched int64 // see [wire.CallPage.Unsearched]
+	expired    int64
 }
 
 // search is the state of one [Index.scan].
@@ -67,7 +95,8 @@ type search struct {
 	deadline time.Time
 }
 
-// scan calls visit for each call that a query selects, until visit returns false. It first reads size calls.
+// scan calls visit for each call that a query selects and for each partial match, until visit returns false. It first
+// reads size calls.
 func (x *Index) scan(ctx context.Context, query wire.CallQuery, size int, visit func(*Row) bool) (scanResult, error) {
 	s := &search{
 		index:    x,
@@ -153,7 +182,7 @@ func (s *search) matches(ctx context.Context, row *Row, read calls.ReadFunc) (bo
 
 	inSession, missing, err := row.MatchesSession(s.query.Session, read)
 	if missing == wire.ArgumentsUnavailable {
-		s.unsearched++
+		s.countMissing(row)
 	}
 	if !inSession || err != nil {
 		return false, err
@@ -170,9 +199,22 @@ func (s *search) matches(ctx context.Context, row *Row, read calls.ReadFunc) (bo
 		return false, err
 	}
 
-	hasTerms := calls.HasTerms(&row.Call, s.terms)
-	if !hasTerms && (row.ArgumentsState == wire.ArgumentsUnavailable || missing == wire.ArgumentsUnavailable) {
+	if calls.HasTerms(&row.Call, s.terms) {
+		return true, nil
+	}
+	if row.ArgumentsState == wire.ArgumentsUnavailable || missing == wire.ArgumentsUnavailable {
+		s.countMissing(row)
+	}
+
+	row.PartialMatch, err = row.FindPartial(s.terms, read)
+	return row.PartialMatch != "", err
+}
+
+// countMissing counts a call that may match, but lacks an attachment.
+func (s *search) countMissing(row *Row) {
+	if s.index.hasExpired(row) {
+		s.expired++
+	} else {
 		s.unsearched++
 	}
-	return hasTerms, nil
 }

@@ -79,6 +79,7 @@ func (c *randomCalls) query() (q wire.CallQuery) {
 		q.Since, q.Until = time.Now().Add(time.Minute), time.Now().Add(2*time.Minute)
 	}
 
+	q.Partial = c.random.IntN(3) == 0
 	q.Limit = 1 + c.random.IntN(40)
 	q.After = int64(c.random.IntN(2))
 	q.ByTime = q.After != 0 && c.random.IntN(2) == 0
@@ -107,7 +108,9 @@ func (c *randomCalls) matchPlainly(t *testing.T, q wire.CallQuery) (entries []in
 		inSession, _, err1 := row.MatchesSession(q.Session, read)
 		_, err2 := row.ReadConversation(read)
 		check.NoError(t, err1, err2, row.ReadArguments(read))
-		if inSession && calls.Matches(&q, &row.Call) && calls.HasTerms(&row.Call, calls.ParseTerms(q.Text)) {
+		terms := calls.ParseTerms(q.Text)
+		hasTerms := calls.HasTerms(&row.Call, terms) || (q.Partial && check.Must(row.FindPartial(terms, read)) != "")
+		if inSession && calls.Matches(&q, &row.Call) && hasTerms {
 			entries = append(entries, *row.Entry)
 		}
 	}

@@ -1,12 +1,14 @@
 package callindex
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/sdk/go/calls"
@@ -20,22 +22,46 @@ const probeSchema = `CREATE TABLE IF NOT EXISTS probes (ran INTEGER PRIMARY KEY,
 
 const probeTextMax = 2 << 10 // a call with a longer [calls.SearchedText] is a candidate of each search
 
-// probeOf returns the probe of a call. Of its attachments, it has only the beginnings of the salted digests.
-func probeOf(row *Row) []byte {
-	probe := binary.AppendVarint(make([]byte, 0, 128), row.Ran)
-	probe = binary.AppendVarint(probe, row.Number-row.Ran)
-	for _, sum := range [][]byte{row.InputSum, row.ConversationSum} {
-		isAttached := sum != nil && row.Entry != nil
-		if probe = appendFlag(probe, isAttached); isAttached {
-			key := attachmentstore.KeyOf(*row.Entry, sum)
-			probe = appendBytes(binary.AppendVarint(probe, key.Entry), key.Prefix[:])
-		}
+// probeOf returns the probe of a call, whose followup may be nil. Of its attachments, it has only the beginnings of the
+// salted digests.
+func probeOf(stored *Row, followup *calls.Followup) []byte {
+	probe := binary.AppendVarint(make([]byte, 0, 128), stored.Ran)
+	probe = binary.AppendVarint(probe, stored.Number-stored.Ran)
+
+	row := stored.Row
+	if followup != nil {
+		row.Complete(followup, time.Time{})
+	}
+	text := calls.SearchedText(&row.Call)
+	if len(text) > probeTextMax {
+		text = ""
 	}
 
-	if text := calls.SearchedText(&row.Call); len(text) <= probeTextMax {
-		return appendBytes(probe, text)
+	if row.Entry != nil {
+		_ = row.ReadAttachments(func(ref *calls.Ref) (string, bool, error) { // only its reader could fail
+			kind := keyOfText
+			if bytes.Equal(ref.Sum, row.ConversationSum) {
+				kind = keyOfConversation
+			}
+
+			key := attachmentstore.KeyOf(ref.Entry, ref.Sum)
+			probe = appendBytes(binary.AppendVarint(binary.AppendVarint(probe, kind), key.Entry), key.Prefix[:])
+			return "", false, nil
+		})
 	}
-	return appendBytes(probe, "")
+	return appendBytes(binary.AppendVarint(probe, keysEnd), text)
+}
+
+// What precedes each key in a probe, and follows the last one.
+const (
+	keysEnd int64 = iota
+	keyOfConversation
+	keyOfText
+)
+
+// changesProbe reports whether a followup, which may be nil, gives its call another text.
+func changesProbe(followup *calls.Followup) bool {
+	return followup != nil && (followup.OutputSum != nil || followup.ReasonSum != nil || followup.Reason != "")
 }
 
 // probed is a call during a search.
@@ -98,17 +124,15 @@ func (s *search) readProbes(ctx context.Context, size int) (all []probed, keys [
 	for probes.hasMore() {
 		call := probed{ran: probes.readInt(), from: len(keys)}
 		call.number = call.ran + probes.readInt()
-		for _, isNeeded := range []bool{len(s.terms) > 0, true} { // no input names a session
-			if isAttached := probes.readInt() != 0; !isAttached {
-				continue
-			}
-			if key := attachmentstore.KeyOf(probes.readInt(), probes.readBytes()); isNeeded {
+		for kind := probes.readInt(); kind != keysEnd && probes.err == nil; kind = probes.readInt() {
+			key := attachmentstore.KeyOf(probes.readInt(), probes.readBytes())
+			if kind == keyOfConversation || len(s.terms) > 0 {
 				keys = append(keys, key)
 			}
 		}
 
 		text := probes.readBytes()
-		call.to, call.marks, call.isLong = len(keys), s.sieve.MarkSearched(text), len(text) == 0
+		call.to, call.marks, call.isLong = len(keys), s.sieve.Mark(text), len(text) == 0
 		all = append(all, call)
 	}
 
@@ -133,7 +157,7 @@ func (s *search) sift(all []probed, keys []attachmentstore.Key) (passed []int64)
 	marks := make([]calls.Marks, len(keys))
 	isRead := make([]bool, len(keys))
 	s.index.scanAttachments(keys, func(key int, _ [sha256.Size]byte, text []byte) {
-		marks[key] |= s.sieve.MarkAttached(text)
+		marks[key] |= s.sieve.Mark(text)
 		isRead[key] = true
 	})
 

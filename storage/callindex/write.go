@@ -144,7 +144,7 @@ func (w *Writer) setWords(ran int64, words string) {
 	}
 }
 
-// addWordsOfFollowups completes the words of the calls in w.followed.
+// addWordsOfFollowups completes the words and the probes of the calls in w.followed.
 func (w *Writer) addWordsOfFollowups() {
 	const awaiting = `FROM calls c WHERE entry = ?1 AND awaits = ?1
 		UNION ALL ` + selectRows + `FROM calls c WHERE awaits = ?1 AND awaits != entry`
@@ -155,8 +155,12 @@ func (w *Writer) addWordsOfFollowups() {
 			if changesFacets(followup) {
 				w.setWords(row.Ran, wordsOf(row, followup))
 			}
+			if changesProbe(followup) {
+				w.newProbes = append(w.newProbes, row.Ran, probeOf(row, followup))
+			}
 		}, awaiting, awaits)
 	}
+	w.flushCalls()
 }
 
 // visitRows calls visit for each stored row that a query selects, which is like that of [Index.queryRows].
@@ -243,7 +247,7 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 func (w *Writer) insert(r *Row) {
 	w.words[r.Ran] = wordsOf(r, nil)
 	w.newCalls = w.appendColumns(w.newCalls, r)
-	w.newProbes = append(w.newProbes, r.Ran, probeOf(r))
+	w.newProbes = append(w.newProbes, r.Ran, probeOf(r, nil))
 	w.addToCounts(r, 1)
 
 	if isRetry := r.Entry != nil && r.Awaits != *r.Entry; isRetry {

@@ -17,12 +17,15 @@ const ListedMax = 100
 
 // Coverage says what a list of calls has, and what it cannot have.
 type Coverage struct {
-	// Entries is the sum of Calls and Others. Calls is the sum of Listed, Excluded and all counts in Unsearched.
+	Filters Filters `json:"filters"`
+
+	// Entries is the sum of Calls and Others. Calls is the sum of Listed, Excluded, Partial and all of Unsearched.
 	Entries  int64 `json:"entries"`
 	Calls    int64 `json:"calls"`    // entries with a verdict
 	Others   int64 `json:"others"`   // entries without one
 	Listed   int64 `json:"listed"`   // calls that pass the filters
 	Excluded int64 `json:"excluded"` // calls that certainly do not
+	Partial  int64 `json:"partial"`  // partial matches that are not listed; see [wire.CallQuery.Partial]
 
 	// Complete is set if the list has every matching call from FirstEntry to LastEntry. It says nothing about calls
 	// that are not in those entries: see Recoveries and Gaps.
@@ -144,10 +147,21 @@ func (c *Coverage) Statement() []string {
 	}
 	say("%s: %s for entries %d to %d, recorded from %s to %s",
 		format.Count(c.Listed, "call matches", "calls match"), verdict, c.FirstEntry, c.LastEntry, c.From, c.To)
-	say("entries: %d = %d with a call + %d without; calls: %d = %d listed + %d excluded + %d unsearchable",
-		c.Entries, c.Calls, c.Others, c.Calls, c.Listed, c.Excluded, c.Unsearched.Total())
+	say("filters: %s", &c.Filters)
 
-	if !c.Complete {
+	partial := ""
+	if c.Partial > 0 {
+		partial = fmt.Sprintf(" + %d partial", c.Partial)
+	}
+	say("entries: %d = %d with a call + %d without; calls: %d = %d listed + %d excluded + %d unsearchable%s",
+		c.Entries, c.Calls, c.Others, c.Calls, c.Listed, c.Excluded, c.Unsearched.Total(), partial)
+
+	if c.Partial > 0 {
+		say("NOT LISTED: %s with the text only as a part of a word, in another form or in a result; "+
+			"--partial adds them",
+			format.Count(c.Partial, "call", "calls"))
+	}
+	if c.Unsearched != (Missing{}) {
 		say("NOT SEARCHED: %s matching the other filters", &c.Unsearched)
 	}
 	if c.WithoutArguments != (Missing{}) {

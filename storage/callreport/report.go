@@ -7,6 +7,7 @@
 package callreport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,7 +69,8 @@ func List(ctx context.Context, cfg Config, visit func(*wire.Call) error) (_ *Cov
 			return nil, err
 		}
 
-		coverage.Complete = coverage.Unsearched == Missing{}
+		coverage.Filters = filtersOf(&cfg.Query)
+		coverage.Complete = coverage.Unsearched == Missing{} && coverage.Partial == 0
 		return coverage, nil
 	})
 }
@@ -273,19 +275,24 @@ func (l *listing) matchSession(row *calls.Row, read calls.ReadFunc) (inSession b
 // matchAttachments reads the attachments of a call that [listing.mayMatch], and applies the remaining filters. It
 // counts a call that does not pass them.
 func (l *listing) matchAttachments(row *calls.Row, read calls.ReadFunc) (isListed bool, err error) {
-	if err := row.ReadAttachments(read); err != nil {
+	missing, err := row.ReadConversation(read)
+	if err := cmp.Or(err, row.ReadArguments(read)); err != nil {
 		return false, err
 	}
 
 	// The words may be in the arguments or in the context.
-	call := &row.Call
-	missing := call.ArgumentsState
-	if missing == "" && l.Query.Text != "" {
-		missing, err = row.ReadConversation(read)
+	call, terms := &row.Call, calls.ParseTerms(l.Query.Text)
+	missing = cmp.Or(call.ArgumentsState, missing)
+	hasTerms := calls.HasTerms(call, terms)
+	if !hasTerms {
+		call.PartialMatch, err = row.FindPartial(terms, read)
+		hasTerms = call.PartialMatch != "" && l.Query.Partial
 	}
 
-	hasTerms := calls.HasTerms(call, calls.ParseTerms(l.Query.Text))
+	err = cmp.Or(err, row.ReadAttachments(read))
 	switch {
+	case !hasTerms && call.PartialMatch != "":
+		l.coverage.Partial++
 	case !hasTerms && call.ArgumentsInvalid:
 		l.coverage.Unsearched.Invalid++
 	case !hasTerms && missing == "":

@@ -150,6 +150,23 @@ func TestReport_SelectsByEntryTime(t *testing.T) {
 		"entries: 4 = 2 with a call + 2 without; calls: 2 = 2 listed + 0 excluded + 0 unsearchable")
 }
 
+func TestReport_StatesFiltersAndPartialMatches(t *testing.T) {
+	s := newReportRig(t)
+	for i, order := range []string{"cus_7", "cus_70", "/orders/cus_7/all", "cus_8"} {
+		s.recordCall(fmt.Sprint("s", i), order, nil)
+	}
+
+	query := wire.CallQuery{Text: "cus_7", Since: time.Date(2020, 3, 1, 0, 0, 0, 0, time.FixedZone("", 3600))}
+	_, coverage := s.list(s.config(query))
+	check.Equal(t, coverage.Complete, false)
+	wantStatement(t, coverage, "1 listed + 1 excluded + 0 unsearchable + 2 partial", "NOT LISTED: 2 calls",
+		`filters: text "cus_7", from 2020-03-01 00:00:00 +01:00 (2020-02-29 23:00:00 UTC) up to the last entry`)
+
+	query.Partial = true
+	_, coverage = s.list(s.config(query))
+	wantStatement(t, coverage, "3 calls match: the list is complete")
+}
+
 func TestReport_RejectsUnknownNames(t *testing.T) {
 	s := newReportRig(t)
 	s.region.Enroll("idle", "shop")

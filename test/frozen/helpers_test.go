@@ -166,6 +166,11 @@ func expectFields(t *testing.T, gotText, wantText []byte) {
 		for field := range line {
 			known[field] = got[i][field]
 		}
+
+		// 0.1.0 left out the entry with the output of a workstation's call.
+		if entries, _ := known["entries"].([]any); len(entries) > 0 && entries[len(entries)-1] == got[i]["result_entry"] && line["result_entry"] == nil {
+			known["entries"] = entries[:len(entries)-1]
+		}
 		check.Equal(t, known, line)
 	}
 }

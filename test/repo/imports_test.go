@@ -113,6 +113,12 @@ var restrictions = []restriction{
 		why:      "it asks package policy about a call, and analyzes none itself",
 	},
 	{
+		packages: "agent/erasure",
+		never:    sql + integrations + "agent/govern agent/policy",
+		unlinked: servers + "node/... storage/...",
+		why:      "it removes texts through the packages that own them, and decides no call",
+	},
+	{
 		packages: "agent/record agent/injection",
 		never:    network + sql + integrations + "agent/govern agent/approval sdk/go/client",
 		unlinked: servers + "node/... storage/...",

@@ -247,6 +247,7 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 			v.WriteMillis = st.WriteTime.Milliseconds()
 			v.KeptTexts = st.KeptTexts
 			v.AttachmentsDamaged = st.AttachmentDamage != nil
+			v.ErasedThrough = &st.ErasedThrough
 			v.StateDamage = st.StateDamage
 		}
 		list = append(list, v)
@@ -490,6 +491,7 @@ func (rp *Reporter) addVoterStatus(s *wire.Status, vitals []peerStatus) {
 				v.Retention = is.Retention
 				v.KeptTexts = is.KeptTexts
 				v.AttachmentsDamaged = is.AttachmentsDamaged
+				v.ErasedThrough = is.ErasedThrough
 				v.StateDamage = is.StateDamage
 				v.BehindMillis = rp.ageOfEntry(is.Entries)
 			}

@@ -99,10 +99,15 @@ func (m *MissingInputs) Add(later MissingInputs) {
 
 // String describes a count that is not 0.
 func (m MissingInputs) String() string {
+	if m.Accepted == m.Count {
+		return fmt.Sprintf("%s expired, or recorded as lost by a recovery or a repair, starting at entry %d",
+			format.Count(m.Count, "input is", "inputs are"), m.FirstEntry)
+	}
+
 	text := fmt.Sprintf("%s missing without an erasure, starting at entry %d",
 		format.Count(m.Count, "input is", "inputs are"), m.FirstEntry)
 	if m.Accepted > 0 {
-		text += fmt.Sprintf(" (%d recorded as lost by a recovery or a repair)", m.Accepted)
+		text += fmt.Sprintf(" (%d expired, or recorded as lost by a recovery or a repair)", m.Accepted)
 	}
 	return text
 }

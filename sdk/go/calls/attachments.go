@@ -119,6 +119,20 @@ func (r *Row) MatchesSession(session string, read ReadFunc) (matches bool, missi
 	return wanted == r.Conversation || wire.HashedName(session) == r.Conversation, missing, err
 }
 
+// NamesConversation returns a test of whether a text could be the attachment of a conversation with a name.
+func NamesConversation(name string) func(text []byte) bool {
+	sieve := NewSieve(&wire.CallQuery{Session: name})
+	return func(text []byte) bool {
+		if !sieve.Passes(sieve.Mark(text)) {
+			return false
+		}
+
+		row := Row{Call: wire.Call{Entry: new(int64)}, ConversationSum: []byte{}}
+		matches, _, _ := row.MatchesSession(name, func(*Ref) (string, bool, error) { return string(text), false, nil })
+		return matches
+	}
+}
+
 // ReadArguments is like [Row.ReadAttachments] but reads only the arguments.
 func (r *Row) ReadArguments(read ReadFunc) error {
 	if r.InputSum == nil {

@@ -50,7 +50,7 @@ func FuzzArguments(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		row := rowWithInput(t, text)
 		sieve := NewSieve(&wire.CallQuery{Text: "*note*"})
-		if HasTerms(&row.Call, ParseTerms("*note*")) && !sieve.Passes(sieve.MarkAttached([]byte(text))) {
+		if HasTerms(&row.Call, ParseTerms("*note*")) && !sieve.Passes(sieve.Mark([]byte(text))) {
 			t.Error("the sieve excludes a match")
 		}
 

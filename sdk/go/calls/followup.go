@@ -141,6 +141,10 @@ func (r *Row) applyResult(followup *Followup) {
 
 	// A call that was recorded after it ran has its own result, which the next step cannot change.
 	if wire.IsFinished(r.Result) {
+		// So has a call of the machine's log, but a search and an erasure must still find its output.
+		if followup.OutputSum != nil {
+			r.ResultEntry, r.LaterOutputSum = followup.Entry, followup.OutputSum
+		}
 		return
 	}
 

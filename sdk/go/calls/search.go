@@ -97,19 +97,28 @@ func searchedValues(call *wire.Call) []string {
 		call.Command, call.Dir, call.Tool, call.AgentID, call.Agent, call.Person, call.Host, call.Rule,
 		wire.ShortID(call.Request),
 	}
+	return withQuoted(appendValues(appendValues(values, call.Arguments), call.Context))
+}
 
-	for _, encoded := range []string{call.Arguments, call.Context} {
-		if encoded == "" {
-			continue
-		}
-		if value, err := parseArguments(encoded); err == nil {
-			values = appendScalars(values, value)
-		} else { // a long context is truncated
-			values = append(values, encoded)
-		}
+// otherValues returns the texts of a call that only a partial match covers.
+func otherValues(call *wire.Call) []string {
+	return appendValues([]string{call.Conversation, call.Key, call.Description, call.Reason}, call.Output)
+}
+
+// appendValues appends the values in a text of JSON, or else the text itself.
+func appendValues(values []string, encoded string) []string {
+	if encoded == "" {
+		return values
 	}
+	if value, err := parseArguments(encoded); err == nil {
+		return appendScalars(values, value)
+	}
+	return append(values, encoded)
+}
 
-	// The local log has a call's arguments only in its one-line form, and a string may contain JSON.
+// withQuoted adds the quoted strings in values. The local log has a call's arguments only in its one-line form, and a
+// string may contain JSON.
+func withQuoted(values []string) []string {
 	var quoted []string
 	for _, value := range values {
 		quoted = appendQuoted(quoted, value)

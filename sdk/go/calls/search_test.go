@@ -72,7 +72,7 @@ func TestSieve_ExcludesNoMatch(t *testing.T) {
 	parts := []string{
 		"a", "B", "k", "i", "1", "41", "e", "-", ".", "@", " ", "=", "/", "é", "É", "\u212a", "İ", `\"`, `\\`, `\/`, `\n`,
 		`\u0041`, `\u00c9`, `\u212A`, `\u0130`, `\u005c`, `\u0025`, `\u0022`, `\ud801\udc00`, `u0041`, `\\u0042`, `\\x41`, `\\101`,
-		`\\U00000041`, `\\xc4\\xb0`, `\\303\\251`, "%", "%41", "%40", "%2D", "%C3%A9", "%E2%84%AA",
+		`\\U00000041`, `\\xc4\\xb0`, `\\303\\251`, "%", "%41", "%40", "%2D", "%C3%A9", "%E2%84%AA", "%2541", "ß", "Ａ", "e\u0301", "Σ",
 	}
 	numbers := []string{"1", "1e3", "1E+3", "1.50", "-0", "0.0000001", "0.29999999999999999", "1.5e-7", "12e0", "-1e2", " 10.0"}
 
@@ -91,15 +91,17 @@ func TestSieve_ExcludesNoMatch(t *testing.T) {
 
 		// Try each short part of each value that a search sees.
 		end := rapid.SampledFrom([]string{`*"`, `"`}).Draw(t, "end")
-		seen := []rune(calls.SearchedText(&row.Call) + "zz")
+		seen := []rune(calls.SearchedText(&row.Call) + "zzaéa@ss")
 		for from := range seen {
 			for to := from + 1; to <= min(from+5, len(seen)); to++ {
 				query := &wire.CallQuery{Text: `"*` + string(seen[from:to]) + end}
 				sieve := calls.NewSieve(query)
-				passes := sieve.Passes(sieve.MarkSearched([]byte(own)) | sieve.MarkAttached([]byte(text)))
+				passes := sieve.Passes(sieve.Mark([]byte(own)) | sieve.Mark([]byte(text)))
 
+				terms := calls.ParseTerms(query.Text)
+				word, _ := row.FindPartial(terms, nil)
 				switch {
-				case !calls.HasTerms(&row.Call, calls.ParseTerms(query.Text)):
+				case word == "" && !calls.HasTerms(&row.Call, terms):
 					if !passes {
 						excluded++
 					}

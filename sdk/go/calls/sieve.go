@@ -14,9 +14,10 @@ import (
 )
 
 // Sieve rules calls out of a search by the bytes of their texts, without parsing them. It never rules out a call that
-// [HasTerms] and [Row.MatchesSession] select. It is not safe for concurrent use.
+// [HasTerms] or [Row.FindPartial], and [Row.MatchesSession] select.
 //
 // It looks for the pieces of a term that no encoding changes. A text in which an escape could hide one passes.
+// It is not safe for concurrent use.
 type Sieve struct {
 	needles []needle
 	all     Marks
@@ -43,7 +44,7 @@ func NewSieve(query *wire.CallQuery) *Sieve {
 		sieve.add(Term{Text: SessionKey(query.Session)}, Term{Text: wire.HashedName(query.Session)})
 	}
 	for _, term := range ParseTerms(query.Text) {
-		sieve.add(term)
+		sieve.add(Term{Text: term.Text, IsOpenEnd: true})
 	}
 
 	if sieve.all == 0 {
@@ -58,7 +59,7 @@ func (s *Sieve) add(terms ...Term) {
 	s.all |= mark
 
 	for _, term := range terms {
-		text := bytes.ToLower([]byte(term.Text))
+		text := normalize([]byte(term.Text))
 		wanted := needle{pieces: bytes.FieldsFunc(text, endsPiece), mark: mark}
 		if last := len(wanted.pieces) - 1; last >= 0 && !term.IsOpenEnd && bytes.HasSuffix(text, wanted.pieces[last]) {
 			wanted.last = wanted.pieces[last]
@@ -99,10 +100,10 @@ func endsPiece(r rune) bool {
 	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r) && !strings.ContainsRune("-_.", r)
 }
 
-// SearchedText returns the text of a call for [Sieve.MarkSearched]. It covers all but the attachments.
+// SearchedText returns the text of a call for [Sieve.Mark]. It covers all but the attachments.
 func SearchedText(call *wire.Call) string {
 	var text strings.Builder
-	for _, value := range append(searchedValues(call), call.Session, call.Conversation) {
+	for _, value := range slices.Concat(searchedValues(call), withQuoted(otherValues(call)), []string{call.Session}) {
 		// Many values are empty, and the name of an agent is usually the end of its ID.
 		if line := strings.ToLower(value) + "\n"; !strings.HasSuffix(text.String(), line) {
 			text.WriteString(line)
@@ -114,19 +115,23 @@ func SearchedText(call *wire.Call) string {
 // Passes reports whether a call may match, given the union of the marks of its texts.
 func (s *Sieve) Passes(marks Marks) bool { return marks == s.all }
 
-// MarkSearched returns the conditions that a result of [SearchedText] may meet.
-func (s *Sieve) MarkSearched(text []byte) (marks Marks) {
-	for i := range s.needles {
-		if s.needles[i].isIn(text) {
-			marks |= s.needles[i].mark
+// markValue returns the conditions that a text may meet, apart from its escapes with a backslash.
+func (s *Sieve) markValue(text []byte) (marks Marks) {
+	for level := 0; level <= percentLevels && text != nil; level++ {
+		normal := s.normalize(text)
+		for i := range s.needles {
+			if s.needles[i].isIn(normal) {
+				marks |= s.needles[i].mark
+			}
 		}
+		text = decodePercent(text)
 	}
 	return marks
 }
 
-// MarkAttached returns the conditions that the text of an attachment may meet.
-func (s *Sieve) MarkAttached(text []byte) Marks {
-	marks := s.MarkSearched(s.toLower(text))
+// Mark returns the conditions that an attachment, or a result of [SearchedText], may meet.
+func (s *Sieve) Mark(text []byte) Marks {
+	marks := s.markValue(text)
 
 	// A search also unquotes the strings inside a value, as Go does.
 	for level := range s.decoded {
@@ -140,20 +145,20 @@ func (s *Sieve) MarkAttached(text []byte) Marks {
 
 		s.decoded[level] = appendUnescaped(s.decoded[level][:0], text)
 		text = s.decoded[level]
-		marks |= s.MarkSearched(s.toLower(text))
+		marks |= s.markValue(text)
 	}
 	return marks
 }
 
-// toLower is [bytes.ToLower]. For ASCII, it allocates nothing, and converts eight bytes at a time.
-func (s *Sieve) toLower(text []byte) []byte {
+// normalize is the function [normalize]. For ASCII, it allocates nothing, and converts eight bytes at a time.
+func (s *Sieve) normalize(text []byte) []byte {
 	const each, high = 0x0101010101010101, 0x8080808080808080
 
 	s.lower = append(append(s.lower[:0], text...), make([]byte, 7)...)
 	for rest := s.lower; len(rest) >= 8; rest = rest[8:] {
 		word := binary.LittleEndian.Uint64(rest)
 		if word&high != 0 {
-			return bytes.ToLower(text)
+			return normalize(text)
 		}
 		isUpper := (word + (0x80-'A')*each) &^ (word + (0x7f-'Z')*each) & high
 		binary.LittleEndian.PutUint64(rest, word|isUpper>>2)

@@ -17,13 +17,16 @@ import (
 
 // callQueryValues returns the query parameters for the HTTP API.
 func callQueryValues(q wire.CallQuery) url.Values {
-	order := ""
+	order, partial := "", ""
+	if q.Partial {
+		partial = "true"
+	}
 	if q.ByTime {
 		order = "time"
 	}
 
 	return query(
-		"order", order,
+		"order", order, "partial", partial,
 		"agent", q.Agent, "person", q.Person, "verdict", q.Verdict, "effect", q.Effect, "by", q.By,
 		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
 		"since", timeParam(q.Since), "until", timeParam(q.Until), "ledger_session", q.LedgerSession,

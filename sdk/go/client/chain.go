@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -112,6 +113,12 @@ type Link[T any] struct {
 	signedAt        time.Time
 	predictedDenied bool
 }
+
+// Digest returns the digest of the envelope, in hex.
+func (l *Link[T]) Digest() string { return l.digest }
+
+// HasAttachments reports whether the submission has more than the envelope.
+func (l *Link[T]) HasAttachments() bool { return bytes.HasPrefix(l.Submission, []byte(`{"proof":`)) }
 
 // StepStatus describes the outcome of submitting an envelope.
 type StepStatus uint8

@@ -31,7 +31,7 @@ var ErrSeveralAgents = errors.New("several agents have a conversation of that na
 var ErrNotArchived = errors.New("copies may remain in entries that this node has pruned and has no archive for")
 
 // CopyFinder finds the attachments of the attempts of calls. It requires the reader role. It uses the node's call
-// index, or reads the whole ledger if the node has pruned.
+// index, or reads the whole ledger if the node has pruned, or if the index lacks a call of the conversation.
 //
 // On error, its methods return the digests found so far. The error may be [ErrSeveralAgents] or [ErrNotArchived].
 type CopyFinder struct {
@@ -40,6 +40,11 @@ type CopyFinder struct {
 	Progress func(done, total int64)
 	// OnCall is called with each call that the erasure selects, but not with its other attempts. It may be nil.
 	OnCall func(*wire.Call)
+	// OnAttempt is called with each such call, and with each of its other attempts. It may be nil. A workstation's node
+	// also lists the calls that went to other ledgers.
+	OnAttempt func(call *wire.Call, isInLedger bool)
+	// OnConversation is called with each [wire.ConversationName] of a selected conversation. It may be nil.
+	OnConversation func(name string)
 }
 
 // FindCopies returns the SHA-256 digests of the attachments that would remain on the affected calls after an erasure.
@@ -103,12 +108,13 @@ func (f CopyFinder) AttachmentsOfConversation(ctx context.Context, name, agent s
 // copySearch is the state of one search. It first adds the selected calls, and then [copySearch.finish] adds their
 // other attempts and the decisions about them.
 type copySearch struct {
+	finder  CopyFinder
 	region  *client.Client
 	erasure Erasure
-	onCall  func(*wire.Call) // may be nil
 
 	found               map[string]bool                   // SHA-256 digests of the attachments to erase
 	conversationDigests map[string]bool                   // digests of the attachments that name a conversation
+	named               map[string]bool                   // see [copySearch.nameConversation]
 	requests            map[int64]bool                    // entries of the requests of the calls that were found
 	matchers            map[agentIdentity]*attemptMatcher // of the calls that were added
 
@@ -180,15 +186,18 @@ func (f CopyFinder) newSearch(ctx context.Context, erasure Erasure) (*copySearch
 	search := &copySearch{
 		region:              f.Region,
 		erasure:             erasure,
-		onCall:              f.OnCall,
+		finder:              f,
 		found:               map[string]bool{},
 		conversationDigests: map[string]bool{},
+		named:               map[string]bool{},
 		requests:            map[int64]bool{},
 		matchers:            map[agentIdentity]*attemptMatcher{},
 		known:               map[string]bool{},
 		decisions:           map[int64]int64{},
 	}
-	if status.Ledger.First > 0 {
+
+	// A voter cannot look up an expired attachment by its digest.
+	if status.Ledger.First > 0 || (status.Retention.KeepDays > 0 && len(erasure.Attachments) > 0) {
 		search.scan = f.newLedgerScan(status.Ledger.First, status.Ledger.Size)
 	}
 	return search, nil
@@ -204,7 +213,8 @@ func (s *copySearch) finish(ctx context.Context, err error) ([]string, error) {
 		err = s.addDecisions(ctx)
 	}
 	if err == nil && s.unsearched > 0 {
-		err = fmt.Errorf("this node lacks the attachments that name the conversations of %s",
+		err = fmt.Errorf("this node lacks the attachments that name the conversations of %s: they are lost, or have "+
+			"expired without an archive, and a backup may still have them",
 			format.Count(s.unsearched, "call", "calls"))
 	}
 	if err == nil && s.unmatched > 0 {
@@ -257,7 +267,7 @@ func (s *copySearch) visitIndexedCalls(ctx context.Context, query wire.CallQuery
 			return errors.New("the node has pruned entries since the search began: try again")
 		}
 
-		s.unsearched += page.Unsearched
+		s.unsearched += page.Unsearched + page.Expired
 		for i := range page.Calls {
 			if err := visit(&page.Calls[i]); err != nil {
 				return err
@@ -291,19 +301,22 @@ func (s *copySearch) addAgent(ctx context.Context, id string) error {
 
 // addConversation adds the calls in a conversation or a session. agent may be "".
 func (s *copySearch) addConversation(ctx context.Context, name, agent string) error {
-	var candidates []wire.Call
+	candidates, err := s.listConversation(ctx, name)
+	if err != nil {
+		return err
+	}
+
 	selected := map[agentIdentity]string{} // and how to name each in an error
 	isConversation := false
-	err := s.visitCalls(ctx, []wire.CallQuery{{Session: name}}, func(call *wire.Call) error {
-		candidates = append(candidates, *call)
+	for i := range candidates {
+		call := &candidates[i]
+		if call.Session == name {
+			s.known[name] = true
+		}
 		if calls.Matches(&wire.CallQuery{Agent: agent}, call) {
 			selected[identityOf(call)] = fmt.Sprintf("%q (ID %q)", identityOf(call).name, call.AgentID)
 			isConversation = isConversation || call.Session != name
 		}
-		return nil
-	})
-	if err != nil {
-		return err
 	}
 
 	// Agents can share a session of the ledger, but each one names its conversations independently.
@@ -318,6 +331,9 @@ func (s *copySearch) addConversation(ctx context.Context, name, agent string) er
 			continue
 		}
 		if err := s.addCall(ctx, &candidates[i]); err != nil {
+			return err
+		}
+		if err := s.nameConversation(ctx, name, &candidates[i]); err != nil {
 			return err
 		}
 	}
@@ -341,6 +357,9 @@ func (s *copySearch) addByArguments(ctx context.Context) error {
 		}
 
 		call := entry.Call
+		if call != nil && call.ConversationDigest == digest {
+			s.noteAttempt(call, true) // the local log has the name too
+		}
 		if call == nil || (call.Request != digest && call.InputDigest != digest) {
 			continue
 		}
@@ -356,8 +375,12 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 	if call.Entry == nil || call.IsEvent() {
 		return nil
 	}
-	if s.onCall != nil {
-		s.onCall(call)
+	if s.finder.OnCall != nil {
+		s.finder.OnCall(call)
+	}
+	if isInLedger, err := s.isInLedger(ctx, call); !isInLedger || err != nil {
+		s.noteAttempt(call, false)
+		return err
 	}
 
 	matcher := s.matchers[identityOf(call)]
@@ -380,7 +403,7 @@ func (s *copySearch) addCall(ctx context.Context, call *wire.Call) error {
 		matcher.commands[commandOf(call)] = true
 	}
 
-	if call.ArgumentsState == wire.ArgumentsUnavailable {
+	if call.ArgumentsState == wire.ArgumentsUnavailable || call.ArgumentsState == wire.ArgumentsExpired {
 		s.unmatched++
 	}
 
@@ -430,6 +453,10 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 			if !matcher.matches(call) {
 				return nil
 			}
+			if isInLedger, err := s.isInLedger(ctx, call); !isInLedger || err != nil {
+				s.noteAttempt(call, false)
+				return err
+			}
 			return s.addCallAttachments(ctx, call)
 		})
 		if err != nil {
@@ -442,6 +469,7 @@ func (s *copySearch) addAttempts(ctx context.Context) error {
 // addCallAttachments adds the attachments of a call's entry and its result, unless the erasure covers them. It notes
 // the call's request for [copySearch.addDecisions].
 func (s *copySearch) addCallAttachments(ctx context.Context, call *wire.Call) error {
+	s.noteAttempt(call, true)
 	if call.RequestEntry != 0 {
 		s.requests[call.RequestEntry] = true
 	}

@@ -74,6 +74,9 @@ func (s *copySearch) scanForArguments(ctx context.Context) error {
 				s.known[digest] = true
 				hasArguments := row != nil && (row.Request == digest || hex.EncodeToString(row.InputSum) == digest)
 				isSelected = isSelected || hasArguments
+				if row != nil && hex.EncodeToString(row.ConversationSum) == digest {
+					s.noteAttempt(&row.Call, true) // the local log has the name too
+				}
 			}
 		}
 		if !isSelected {

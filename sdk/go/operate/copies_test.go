@@ -17,7 +17,7 @@ import (
 // one attachment.
 func nodeWithApprovedCall() (responses map[string]any, digests []string) {
 	call := wire.Call{
-		ID: "c", AgentID: "ada", Session: "s", Verdict: outcome.Allowed, InputDigest: "input",
+		ID: "1", AgentID: "ada", Session: "s", Verdict: outcome.Allowed, InputDigest: "input",
 		Entry: new(int64(1)), ResultEntry: 2, RequestEntry: 1, ArgumentsState: wire.ArgumentsErased,
 	}
 	approval := wire.Entry{Index: 3, Receipt: &outcome.Receipt{Details: outcome.Details{Ends: 1}}}

@@ -176,11 +176,7 @@ func (l *ledgerScan) loadAttachments(ctx context.Context) error {
 	return nil
 }
 
-// readCall returns the call of the row that is being visited, with its arguments and its conversation.
+// readCall returns the call of the row that is being visited, with its arguments, conversation and idempotency key.
 func (l *ledgerScan) readCall(ctx context.Context, row *calls.Row) (*wire.Call, error) {
-	read := l.attachmentReader(ctx)
-	if _, err := row.ReadConversation(read); err != nil {
-		return nil, err
-	}
-	return &row.Call, row.ReadArguments(read)
+	return &row.Call, row.ReadAttachments(l.attachmentReader(ctx))
 }

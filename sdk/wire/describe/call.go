@@ -91,12 +91,10 @@ func Command(c *wire.Call, valueBytesMax int) string {
 
 	line := action.FormatCall(c.Tool, c.Arguments, valueBytesMax)
 	switch c.ArgumentsState {
-	case wire.ArgumentsErased:
-		return line + " (arguments erased)"
+	case wire.ArgumentsErased, wire.ArgumentsExpired, wire.ArgumentsPrivate:
+		return line + " (arguments " + c.ArgumentsState + ")"
 	case wire.ArgumentsUnavailable:
 		return line + " (arguments not on this node)"
-	case wire.ArgumentsPrivate:
-		return line + " (arguments private)"
 	default:
 		return line
 	}

@@ -36,6 +36,7 @@ type FilterOptions struct {
 	rule    string
 	session string
 	text    string
+	partial bool
 
 	verdicts []string
 }
@@ -59,6 +60,8 @@ func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
 	f.StringVar(&opts.session, "session", "", "show only calls in this conversation or ledger session")
 	f.StringVar(&opts.text, "text", "", "show only calls whose command, arguments or context have these whole words "+
 		`or values; "Ann Lee" in quotes is one value, and * at the start or end of a word matches anything`)
+	f.BoolVar(&opts.partial, "partial", false, "with --text, also show the calls that have it only as a part of a "+
+		"word, in another Unicode form, percent-encoded, or in a result or a reason")
 }
 
 // addOutcomeFlags adds --verdict and --result. A misspelled value is an error, because it would match no calls.
@@ -78,7 +81,7 @@ func (opts *FilterOptions) addOutcomeFlags(cmd *cobra.Command) {
 // HasFilter reports whether any filter is set.
 func (opts *FilterOptions) HasFilter() bool {
 	return cmp.Or(opts.since, opts.until, opts.agent, opts.person, opts.effect, opts.result,
-		opts.by, opts.tool, opts.rule, opts.session, opts.text) != "" || len(opts.verdicts) > 0
+		opts.by, opts.tool, opts.rule, opts.session, opts.text) != "" || len(opts.verdicts) > 0 || opts.partial
 }
 
 // Query returns the query from the filters on the command line. from may be nil.
@@ -94,11 +97,15 @@ func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.Ca
 		Rule:    opts.rule,
 		Session: opts.session,
 		Text:    opts.text,
+		Partial: opts.partial,
 	}
 
 	// A script whose variable is unset would list every customer.
 	if cmd.Flags().Changed("text") && strings.TrimSpace(opts.text) == "" {
 		return query, usage.Errorf("--text is empty: specify what to search for, or omit the flag")
+	}
+	if opts.partial && opts.text == "" {
+		return query, usage.Errorf("--partial requires --text")
 	}
 
 	if query.Since, err = option.ParseTime("since", opts.since); err != nil {
@@ -106,6 +113,9 @@ func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.Ca
 	}
 	if query.Until, err = option.ParseTime("until", opts.until); err != nil {
 		return query, err
+	}
+	if err := format.CheckPeriod(query.Since, query.Until); err != nil {
+		return query, usage.Errorf("--since and --until: %w", err)
 	}
 
 	if c := agentcli.Lookup(query.Agent); c != nil {
@@ -157,9 +167,6 @@ func NoteNoCalls(cmd *cobra.Command, from Source) error {
 		text += " To see the calls in `bizra dev`, add `--context " + format.Path(path) + "`."
 	}
 
-	if words, _ := cmd.Flags().GetString("text"); words != "" && !strings.Contains(words, "*") {
-		text += " --text matches whole words. To find part of one, write '*PART*'."
-	}
 	if rule, _ := cmd.Flags().GetString("rule"); rule != "" && !strings.Contains(rule, "/") {
 		text += " Rules outside the constitution are prefixed with their layer, as in region/" +
 			terminal.Escape(rule) + "."

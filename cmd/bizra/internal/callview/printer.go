@@ -32,6 +32,7 @@ type Printer struct {
 
 	ofRegion     bool // the table has the columns for the calls of a region
 	hasApprovals bool // it has the column APPROVAL
+	HasPartial   bool // it has the column PARTIAL MATCH
 
 	// For [Printer.NoteMissing].
 	lastID, changedID string
@@ -131,6 +132,10 @@ func (p *Printer) cellsOf(call *wire.Call) []cell {
 		cells = append(cells, cell{"APPROVAL", describe.Approval(call)})
 	}
 
+	if p.HasPartial {
+		cells = append(cells, cell{"PARTIAL MATCH", call.PartialMatch})
+	}
+
 	if p.ofRegion {
 		cells = append(cells, cell{"POLICY", strings.TrimSuffix("v"+numberOrEmpty(call.PolicyVersion), "v")})
 	}
@@ -198,6 +203,29 @@ func (p *Printer) NoteMissing(cmd *cobra.Command) {
 	for _, reason := range slices.Sorted(maps.Keys(p.unchecked)) {
 		count := format.Count(p.unchecked[reason], "call was", "calls were")
 		cli.Note(cmd, "%s not checked for changes: %s.", count, reason)
+	}
+}
+
+// NotePartial shows the partial matches that a list leaves out. They are not on standard output, so that no script
+// selects them.
+func NotePartial(cmd *cobra.Command, selection *calllog.Selection) {
+	if selection.Partial == 0 {
+		return
+	}
+
+	cli.Note(cmd, "Partial matches: %s the text only as a part of a word, in another form or in a result. "+
+		"--partial adds them to the list.", format.Count(selection.Partial, "other call has", "other calls have"))
+	if cli.WantsJSON(cmd) {
+		return
+	}
+
+	for i := range selection.PartialCalls {
+		call := &selection.PartialCalls[i]
+		cells := []string{call.ID, describe.CallTime(call), call.AgentID, call.Tool, call.PartialMatch}
+		cli.Note(cmd, "  %s", terminal.Escape(strings.Join(cells, "  ")))
+	}
+	if more := selection.Partial - int64(len(selection.PartialCalls)); more > 0 {
+		cli.Note(cmd, "  and %d more", more)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
@@ -89,6 +90,8 @@ func newCmdHookFlush() *cobra.Command {
 func (opts *hookFlushOptions) run(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 	ctx, cancel := cli.WithTimeout(cmd, opts.timeout)
 	defer cancel()
+
+	erasure.Enable(home)
 	n, err := govern.New(home).Flush(ctx)
 	if err != nil {
 		return err

@@ -39,7 +39,7 @@ func (opts *auditOptions) listCalls(cmd *cobra.Command, cfg audit.Config) error 
 	cfg.Progress = auditing.SetTotal
 	list := callreport.Config{Query: query, Progress: listing.SetTotal} // a bar removes itself when it is full
 
-	output := opts.newCallOutput(cmd)
+	output := opts.newCallOutput(cmd, query.Partial)
 	sharesScreen := terminal.Width(cmd.OutOrStdout()) > 0
 	visit := func(call *wire.Call) error {
 		if sharesScreen {
@@ -108,7 +108,7 @@ type callOutput interface {
 	end(coverage *callreport.Coverage, report *auditReport) error
 }
 
-func (opts *auditOptions) newCallOutput(cmd *cobra.Command) callOutput {
+func (opts *auditOptions) newCallOutput(cmd *cobra.Command, hasPartial bool) callOutput {
 	switch {
 	case cli.WantsJSON(cmd):
 		return &jsonOutput{out: bufio.NewWriter(cmd.OutOrStdout())}
@@ -120,6 +120,7 @@ func (opts *auditOptions) newCallOutput(cmd *cobra.Command) callOutput {
 	printer := callview.NewPrinter(cmd)
 	printer.Width = 0
 	printer.Exact = true
+	printer.HasPartial = hasPartial
 	return &tableOutput{printer: printer}
 }
 

@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
@@ -20,7 +20,6 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -41,6 +40,10 @@ type eraseOptions struct {
 
 	known    []string // see [operate.CopyFinder.FindCopies]
 	selected conversations
+	found    *foundCalls
+
+	otherAgents   []string // of the workstation that --agent names
+	isFormerAgent bool     // only the local log knows it, so no order can name it
 }
 
 func newCmdErase() *cobra.Command {
@@ -50,9 +53,9 @@ func newCmdErase() *cobra.Command {
 		Short: "Erase attachments from all voters in a region",
 		Args:  cobra.ArbitraryArgs,
 		Long: `Erase attachments by SHA-256 digest (see "bizra log show --with-attachments"), or erase all existing
-attachments of a call, session or agent. The erasure request is recorded in the ledger. Each voter
-overwrites the attachments on disk as soon as it receives that entry, or when it comes back online.
-Copies elsewhere, such as exported bundles and backups of a node's data directory, are not erased.
+attachments of a call, session or agent. The erasure request is recorded in the ledger. The command
+waits until the voters that respond and this machine's local log no longer have the texts, and lists
+where copies may remain. Other voters, workstations and containers erase them when they next connect.
 
 If a call required approval, its requests and other attempts contain copies of its arguments. These are
 also found and erased, which requires read access to the audit log. On a pruned node, the search reads
@@ -87,7 +90,7 @@ know, that requires --record-unknown, because the request would publish what may
 }
 
 func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
-	opts.digests = args
+	opts.digests, opts.found = args, newFoundCalls()
 	erasure := opts.selection()
 
 	// The action has a field for each way of naming attachments that the user has used.
@@ -115,7 +118,10 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 
-	if err := opts.checkAgent(cmd.Context(), region); err != nil {
+	if err := opts.checkApproverExists(); err != nil {
+		return err
+	}
+	if err := opts.checkAgent(cmd, region); err != nil {
 		return err
 	}
 
@@ -137,7 +143,7 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 			"use another voter. If there is none, run `bizra status` to see how to recover the region first")
 	}
 
-	if opts.call != "" && len(erasure.Attachments) == 0 {
+	if opts.call != "" && len(erasure.Attachments)+len(opts.found.proofs) == 0 {
 		return unsearched
 	}
 	if unsearched != nil {
@@ -172,10 +178,20 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	// The order is given in any case, because a backup or an archive can have attachments that the voters have pruned.
 	// It comes last, so that a repetition after a failure still finds the copies.
 	orders := opts.splitIntoOrders(slices.Concat(copies, erasure.Attachments))
-	if len(erasure.Attachments) == 0 {
+	if opts.session != "" || (opts.agent != "" && !opts.isFormerAgent) {
 		orders = append(orders, erasure)
 	}
 	return opts.submitOrders(cmd, region, orders, errors.Join(opts.checkNotMistyped(count), unsearched))
+}
+
+// checkApproverExists explains why nobody can erase on a workstation without an approver.
+func (opts *eraseOptions) checkApproverExists() error {
+	home, err := target.HomeIfSetUp()
+	if home == nil || opts.OperatorKey != home.ApproverPath() || !homefile.IsMissing(opts.OperatorKey) {
+		return err
+	}
+	return errors.New("nothing was erased, because an operator must sign, and this machine has no approver. " +
+		"In a team, log in or use --operator-key. Otherwise run `bizra up --approver` first")
 }
 
 // selection returns the erasure of what the user has named, except for --call.
@@ -225,7 +241,10 @@ func (opts *eraseOptions) findCopies(
 	}
 
 	opts.selected = conversations{}
-	finder := operate.CopyFinder{Region: region, Progress: progress, OnCall: opts.selected.add}
+	finder := operate.CopyFinder{
+		Region: region, Progress: progress, OnCall: opts.selected.add, OnAttempt: opts.addAttempt,
+		OnConversation: func(name string) { opts.found.conversations[name] = true },
+	}
 
 	switch {
 	case opts.call != "":
@@ -233,9 +252,8 @@ func (opts *eraseOptions) findCopies(
 		if err != nil && !errors.Is(err, operate.ErrNotArchived) {
 			return nil, err
 		}
-		if len(erasure.Attachments) == 0 {
-			return nil, fmt.Errorf("no attachments found on the voter for call %q: it had none, or they were already "+
-				"erased", opts.call)
+		if len(erasure.Attachments)+len(opts.found.proofs) == 0 {
+			return nil, fmt.Errorf("nothing was erased, because the ledger has no call %q yet", opts.call)
 		}
 	case opts.narrowsSession():
 		copies, err = finder.AttachmentsOfConversation(ctx, opts.session, opts.agent)
@@ -259,28 +277,6 @@ func (opts *eraseOptions) findCopies(
 // narrowsSession reports whether --agent only selects among the calls of --session.
 func (opts *eraseOptions) narrowsSession() bool { return opts.session != "" && opts.agent != "" }
 
-// checkAgent refuses a value of --agent that an order would record, unless it is an agent's ID. An unknown one may be a
-// customer's name. The region would deny the order, but record it.
-func (opts *eraseOptions) checkAgent(ctx context.Context, region *client.Client) error {
-	if opts.agent == "" || opts.narrowsSession() {
-		return nil
-	}
-	if ids := instancesOf(ctx, region, opts.agent); len(ids) > 0 {
-		return usage.Errorf("--agent requires a single agent_id, but %s is a name: erase each of %s separately",
-			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
-	}
-	if opts.unknown {
-		return nil
-	}
-
-	_, err := region.Agent(ctx, opts.agent)
-	if errors.Is(err, wire.ErrNotFound) {
-		return fmt.Errorf("nothing was erased, because agent %q was not found: check the ID with `bizra agent list`, "+
-			"or add --record-unknown", opts.agent)
-	}
-	return err
-}
-
 // mayRecordSession reports whether an order may have the value of --session. Every region stores that permanently, so
 // it must not be the name of a conversation. count is nil if it is not known.
 func (opts *eraseOptions) mayRecordSession(count *wire.AttachmentCount) bool {
@@ -296,18 +292,19 @@ func (opts *eraseOptions) isSessionKnown(count *wire.AttachmentCount) bool {
 func (opts *eraseOptions) eraseConversation(
 	cmd *cobra.Command, region *client.Client, digests []string, incomplete error,
 ) error {
-	if len(digests) == 0 && opts.narrowsSession() {
+	isEmpty := len(digests)+len(opts.found.proofs) == 0
+	if isEmpty && opts.narrowsSession() {
 		return errors.Join(incomplete, fmt.Errorf("nothing was erased, because no attachments of agent %q were "+
 			"found in %q: check both names with `bizra log show ID`", opts.agent, opts.session))
 	}
-	if len(digests) == 0 {
+	if isEmpty {
 		return errors.Join(incomplete, fmt.Errorf("nothing was erased, because no attachments of a session or "+
 			"conversation %q were found: check the name with `bizra log show ID`. To erase a ledger session from "+
 			"backups and archives anyway, add --record-unknown", opts.session))
 	}
 
-	const preview = "This permanently erases %s of the calls in conversation %q from every voter.\n" +
-		"Attachments that do not belong to a call, such as memories, are not erased.%s"
+	const preview = "This permanently erases %s of the calls in conversation %q from every voter,\n" +
+		"and their texts from local logs. Attachments that do not belong to a call, such as memories, are not erased.%s"
 	count := format.Count(len(digests), "attachment", "attachments")
 	agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", preview, count, opts.session, opts.selected)
 	if !agreed {
@@ -316,10 +313,13 @@ func (opts *eraseOptions) eraseConversation(
 	return opts.submitOrders(cmd, region, opts.splitIntoOrders(digests), incomplete)
 }
 
-// splitIntoOrders divides attachments among as many erasures as they need.
-func (opts *eraseOptions) splitIntoOrders(digests []string) (orders []operate.Erasure) {
-	for some := range slices.Chunk(digests, entry.ErasedAttachmentsMax) {
-		orders = append(orders, operate.Erasure{Attachments: some, Reason: opts.reason})
+// splitIntoOrders divides attachments among as many erasures as they need. Each begins with the same names, as far as
+// they fill half of it.
+func (opts *eraseOptions) splitIntoOrders(digests []string, names ...string) (orders []operate.Erasure) {
+	shared := names[:min(len(names), entry.ErasedAttachmentsMax/2)]
+	digests = slices.Concat(names[len(shared):], digests)
+	for some := range slices.Chunk(digests, entry.ErasedAttachmentsMax-len(shared)) {
+		orders = append(orders, operate.Erasure{Attachments: slices.Concat(shared, some), Reason: opts.reason})
 	}
 	return orders
 }
@@ -334,15 +334,33 @@ func (opts *eraseOptions) submitOrders(
 		return err
 	}
 
+	operator.Accepted = nil // the result advises a backup once
+
 	// While the user was at a prompt, an approver may have given a reason, or an approved call may have run.
 	added, err := opts.findNewCopies(cmd, region, orders)
-	orders = slices.Concat(opts.splitIntoOrders(added), orders)
-	incomplete = cmp.Or(incomplete, err)
+	result := &erasureResult{faults: cmp.Or(incomplete, err)}
+	proofs, err := opts.found.listNames(cmd.Context(), region)
+	if err != nil {
+		return err
+	}
 
-	var receipt *outcome.Receipt
-	for _, order := range orders {
-		receipt, err = operator.Do(cmd.Context(), operate.Erase(order))
-		if err != nil {
+	// Another operator signs the next order, so the next run's first order must be exactly that one.
+	digests := slices.Concat(proofs, added)
+	for len(orders) > 0 && len(orders[0].Attachments) > 0 {
+		digests, orders = append(digests, orders[0].Attachments...), orders[1:]
+	}
+
+	// Earlier orders cover all these calls. One more lets the command check the result again.
+	if len(digests)+len(orders) == 0 {
+		if len(opts.found.proofs) == 0 {
+			return cmp.Or(result.faults, errors.New("nothing was erased, because no call was found"))
+		}
+		digests = slices.Sorted(maps.Keys(opts.found.proofs))[:1]
+	}
+
+	conversations := slices.Sorted(maps.Keys(opts.found.conversations))
+	for _, order := range slices.Concat(opts.splitIntoOrders(digests, conversations...), orders) {
+		if result.Receipt, err = operator.Do(cmd.Context(), operate.Erase(order)); err != nil {
 			return err
 		}
 
@@ -350,55 +368,17 @@ func (opts *eraseOptions) submitOrders(
 		operator.Signed = nil
 	}
 
-	return showErasure(cmd, receipt, errors.Join(incomplete, checkVotersIntact(cmd.Context(), region)))
-}
-
-// checkVotersIntact returns an error for each voter that is known to have damaged or kept attachments, which may hide
-// an erased text. An operator who may not read the status learns nothing.
-func checkVotersIntact(ctx context.Context, region *client.Client) (damage error) {
-	status, err := region.Status(ctx)
-	problem, _ := errors.AsType[*wire.Problem](err)
-	if problem != nil && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden) {
-		return nil
+	if opts.agent != "" && !opts.narrowsSession() {
+		opts.found.agents[opts.agent] = true
 	}
-	if err != nil {
-		return fmt.Errorf("cannot check the voters for damaged attachments: run `bizra status`: %w", err)
-	}
-
-	for _, voter := range status.Voters {
-		if voter.AttachmentsDamaged {
-			damage = errors.Join(damage, fmt.Errorf("%s has damaged attachments, so the text may remain on its disk: "+
-				"run `bizra status` to see how to replace it", terminal.Escape(voter.Name)))
-		}
-		for _, path := range voter.KeptTexts {
-			damage = errors.Join(damage, fmt.Errorf("the text may remain in %s on %s, which a repair has kept: "+
-				"delete that to complete the erasure", terminal.Escape(path), terminal.Escape(voter.Name)))
-		}
-	}
-	return damage
-}
-
-// showErasure prints the receipt of an order, and returns incomplete.
-func showErasure(cmd *cobra.Command, receipt *outcome.Receipt, incomplete error) error {
-	if incomplete == nil {
-		return signing.ShowReceipt(cmd, receipt, "the attachments are being erased")
-	}
-
-	// The receipt alone would look like success to a script that reads only standard output.
-	shown := struct {
-		*outcome.Receipt
-		Incomplete string `json:"incomplete"`
-	}{receipt, incomplete.Error()}
-
-	const text = "the request was recorded as entry %d of region %s, but the erasure may be incomplete\n"
-	return cmp.Or(cli.Showf(cmd, shown, text, cli.OrZero(receipt.Index), receipt.Region), incomplete)
+	return opts.awaitErasure(cmd, region, result)
 }
 
 // countCovered returns what the erasure covers on one voter.
 func (opts *eraseOptions) countCovered(
 	ctx context.Context, region *client.Client, digests []string,
 ) (*wire.AttachmentCount, error) {
-	if len(digests) == 0 {
+	if len(digests) == 0 && opts.call == "" {
 		count, err := region.CountAttachments(ctx, nil, opts.session, opts.agent, opts.Token)
 		if err != nil {
 			return nil, err // the client returns an empty count, which would mean that there are no attachments
@@ -445,7 +425,8 @@ func (opts *eraseOptions) describeSelection(digests []string) string {
 
 // describeErasure describes the erasure. count is nil if it is not known.
 func (opts *eraseOptions) describeErasure(digests []string, count *wire.AttachmentCount) string {
-	lines := []string{"This permanently erases " + opts.describeSelection(digests) + " from every voter."}
+	lines := []string{"This permanently erases " + opts.describeSelection(digests) + " from every voter,\n" +
+		"and the texts of their calls from local logs."}
 
 	if count != nil && count.Attachments > 0 {
 		where := fmt.Sprintf("entries %d to %d", count.First, count.Last)
@@ -466,8 +447,12 @@ func (opts *eraseOptions) describeErasure(digests []string, count *wire.Attachme
 		lines = append(lines, "warning: "+missed.Error())
 	}
 	if opts.agent != "" {
-		lines = append(lines, "This affects only agent "+opts.agent+". Its owner or workstation may have other "+
-			"agents: run `bizra agent list` to see them.")
+		lines = append(lines, "This affects only agent "+opts.agent+", and includes its memories. Its owner may have "+
+			"other agents: run `bizra agent list` to see them.")
+	}
+	if opts.call != "" || len(digests) > 0 {
+		lines = append(lines, "The guard then no longer knows where the conversation's targets came from, so "+
+			"its later calls may require approval.")
 	}
 	return strings.Join(lines, "\n")
 }
@@ -487,18 +472,4 @@ func (opts *eraseOptions) checkNotMistyped(count *wire.AttachmentCount) error {
 	default:
 		return nil
 	}
-}
-
-// instancesOf returns the ids of the agents that share a name, unless the name is an agent_id itself.
-func instancesOf(ctx context.Context, region *client.Client, name string) (ids []string) {
-	agents, _ := lint.Agents(ctx, region) // the region denies an unknown agent_id in any case
-	for i := range agents {
-		switch name {
-		case agents[i].AgentID:
-			return nil
-		case agents[i].Name:
-			ids = append(ids, agents[i].AgentID)
-		}
-	}
-	return ids
 }

@@ -24,7 +24,9 @@ func TestCheckAgent_SuggestsRecordingOnlyIfNotFound(t *testing.T) {
 		region, err := client.New(client.Config{URLs: []string{node.URL}})
 		check.NoError(t, err)
 
-		err = (&eraseOptions{agent: "bot"}).checkAgent(t.Context(), region)
+		cmd := newCmdErase()
+		cmd.SetContext(t.Context())
+		err = (&eraseOptions{agent: "bot"}).checkAgent(cmd, region)
 		if err == nil || strings.Contains(err.Error(), "--record-unknown") != want {
 			t.Errorf("after HTTP %d, the error is %v; want that it suggests --record-unknown: %t", status, err, want)
 		}

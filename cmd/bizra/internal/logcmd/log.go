@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -110,22 +111,33 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 
 	opts.NoteSource(cmd)
 	list := &listing{cmd: cmd, from: from, printer: callview.NewPrinter(cmd)}
-	list.printer.Table.Grows = opts.follow
+	list.printer.Table.Grows, list.printer.HasPartial = opts.follow, query.Partial
 	if err := list.printSelected(query, opts.limit); err != nil {
 		return err
 	}
 
 	switch {
 	case list.highest == 0 && !cli.WantsJSON(cmd):
-		if err := callview.NoteNoCalls(cmd, from); err != nil || !opts.follow {
+		if err := callview.NoteNoCalls(cmd, from); err != nil {
 			return err
 		}
 	case list.last.FirstEntry > 0 && !list.last.HasMore:
 		cli.Note(cmd, "Calls before entry %d are pruned and were not searched.", list.last.FirstEntry)
 	}
 
+	if expired := list.last.Expired; expired > 0 {
+		cli.Note(cmd, "The texts of %s have expired, and were not searched.", format.Count(expired, "call", "calls"))
+	}
+
+	if local, isLocal := from.(*calllog.Log); isLocal && query.Text != "" && local.Home.TeamInvitation() != "" {
+		cli.Note(cmd, "This machine's log has no contexts or results. To search those, add --node or --context.")
+	}
+
+	callview.NotePartial(cmd, list.last)
 	list.printer.NoteMissing(cmd)
-	opts.noteWasted(cmd, from, query.Session)
+	if list.highest > 0 {
+		opts.noteWasted(cmd, from, query.Session)
+	}
 	if list.last.HasMore && !cli.WantsJSON(cmd) {
 		cli.Note(cmd, "Showing the latest %d; use `-n 0` to show all.", opts.limit)
 	}

@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/gateway"
 	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
@@ -164,7 +165,8 @@ func (s *Service) startLedger(ctx context.Context) error {
 	}
 
 	if keep := s.retentionPeriod(); keep > 0 {
-		s.run(func(ctx context.Context) error { return s.deleteOldRecords(ctx, int(keep), t != nil) })
+		// It asks the region, so it starts last.
+		defer s.run(func(ctx context.Context) error { return s.deleteOldRecords(ctx, int(keep), t != nil) })
 	}
 	if t == nil {
 		s.region = homedir.LocalRegion
@@ -310,6 +312,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	}
 
 	s.governor = govern.New(home)
+	erasure.Enable(home)
 	if err := modelcall.Recover(ctx, home); err != nil {
 		log.Warn("will retry at next startup", "error", err)
 	}
@@ -329,6 +332,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 		})
 	})
 
+	s.run(s.eraseInIndex)
 	s.run(func(ctx context.Context) error {
 		hook.Serve(ctx, home, s.governor, hooks)
 		return nil

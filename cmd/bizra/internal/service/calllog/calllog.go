@@ -115,7 +115,11 @@ func addFirstLine(writer *callindex.Writer, config *settings.Config, host string
 	}
 	row.Conversation = cmp.Or(line.Conversation, line.Session)
 	row.Key = line.Key
-	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
+	if line.Erased != nil {
+		row.ArgumentsState = stateOf(line.Erased)
+	} else {
+		row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
+	}
 	addDecision(&row.Call, line, at)
 	addReport(&row.Call, line)
 
@@ -158,6 +162,11 @@ func addDecision(call *wire.Call, line *store.LogLine, at time.Time) {
 // addLaterLine adds a person's decision, a result or the proofs to a call.
 func addLaterLine(writer *callindex.Writer, line *store.LogLine) error {
 	row := writer.FindRecord(line.ID)
+	if line.Erased != nil {
+		if err := writer.EraseTexts(row, stateOf(line.Erased)); err != nil || line.OnlyErases() {
+			return err
+		}
+	}
 	if line.Awaits != "" {
 		return writer.Change(row, func(row *callindex.Row) { addRequestOutcome(&row.Call, line) })
 	}

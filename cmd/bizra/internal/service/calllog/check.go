@@ -13,6 +13,7 @@ import (
 	"filippo.io/torchwood"
 
 	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/protocol/entry"
@@ -104,6 +105,10 @@ func (l *Log) compareWithEntry(ctx context.Context, ledger *entryReader, call *w
 		return
 	}
 
+	if record.NeedsOrder(logged) {
+		defer ledger.checkErasure(ctx, call, logged)
+	}
+
 	for index := range ledger.candidates(ctx, logged) {
 		found, unchecked := ledger.read(ctx, index)
 		if found == nil {
@@ -131,6 +136,33 @@ func (l *Log) compareWithEntry(ctx context.Context, ledger *entryReader, call *w
 	call.Unchecked = uncheckedNotInLedger
 }
 
+// checkErasure marks a call as changed unless the region has an erasure of one of its proofs.
+func (r *entryReader) checkErasure(ctx context.Context, call *wire.Call, logged *store.LogLine) {
+	if call.Unchecked != "" {
+		return
+	}
+	if r.orders == nil {
+		if r.orders, _ = erasure.ListOrders(ctx, r.region); r.orders == nil {
+			call.Unchecked = uncheckedUnreachable
+			return
+		}
+	}
+
+	for index := range r.candidates(ctx, logged) {
+		found, unchecked := r.read(ctx, index)
+		if found == nil {
+			call.Unchecked = unchecked
+			return
+		}
+
+		isOwn := found.Envelope != nil && record.ReadLogFacts(found.Envelope.Payload.Data).ID == logged.ID
+		if isOwn && r.orders.CoverEntry(found) {
+			return
+		}
+	}
+	call.Changed = true
+}
+
 // entryReader reads single entries of a region's ledger.
 type entryReader struct {
 	region *client.Client
@@ -140,6 +172,7 @@ type entryReader struct {
 	tiles       *audit.Tiles
 	first, size int64
 	bundles     map[int64][][]byte // by their number
+	orders      *erasure.Orders    // nil until they are needed
 	err         error              // ends all reading
 }
 

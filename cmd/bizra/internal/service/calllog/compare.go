@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -55,6 +56,12 @@ func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[rec
 			return
 		}
 
+		orders, err := erasure.ListOrders(ctx, c)
+		if err != nil {
+			yield(record.Entry{}, err)
+			return
+		}
+
 		for e, err := range tiles.Backward() {
 			if errors.Is(err, merkle.ErrPruned) {
 				return // as with an earlier ledger, the older calls count neither as proven nor as changed
@@ -71,6 +78,8 @@ func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[rec
 				At:      time.UnixMilli(e.TimeMillis),
 				Data:    e.Envelope.Payload.Data,
 				Verdict: e.Outcome.Verdict,
+
+				IsErased: orders.CoverEntry(e.Entry),
 			}
 			if !yield(proof, nil) {
 				return

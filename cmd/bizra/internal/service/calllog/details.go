@@ -7,7 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
@@ -127,6 +129,13 @@ func (d *Details) AddAttestation(ctx context.Context, region *client.Client) {
 	d.AttestedBy = append([]string{own}, found.Cosigners...)
 	d.Attested = len(found.Cosigners) > 0
 	d.compareWithProof(found, doc)
+	if d.Record != nil && record.NeedsOrder(d.Record) && strings.HasPrefix(d.Log, logMatches) {
+		if orders, err := erasure.ListOrders(ctx, region); err != nil {
+			d.Log = "not checked: the region's erasures could not be read"
+		} else if !orders.CoverEntry(found.Entry) {
+			d.Log = logChanged + record.Unordered
+		}
+	}
 }
 
 // isPruned reports whether the call's entry lies before the first one that the region has.

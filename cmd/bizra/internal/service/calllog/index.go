@@ -22,6 +22,7 @@ const (
 	kindVerdicts = "verdicts"
 	kindScores   = "scores"
 	kindUnsent   = "unsent"
+	kindErase    = "erase"
 )
 
 // Query is a question to the index.
@@ -46,6 +47,10 @@ type Response struct {
 func Search(
 	ctx context.Context, index *callindex.Index, home *homedir.Home, query *Query,
 ) (response Response, err error) {
+	if query.Kind == kindErase {
+		return response, EraseInIndex(ctx, index, home)
+	}
+
 	updateAndSearch := func() (err error) {
 		if err = UpdateIndex(ctx, index, home); err == nil {
 			response, err = search(ctx, index, query)
@@ -69,7 +74,7 @@ func Search(
 // searchInMemory runs a query while the disk is full. It reads the whole log each time, and does not know what only
 // the ledger says about a call.
 func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Response, error) {
-	if q.Kind == kindUnsent {
+	if q.Kind == kindUnsent || q.Kind == kindErase {
 		return Response{}, errors.New("cannot write to the call index: free up disk space")
 	}
 

@@ -79,7 +79,8 @@ func (l *Log) runQuery(ctx context.Context, q *Query) (Response, error) {
 	for within := time.Now().Add(askTimeout); ; {
 		x, release, err := open(ctx, dir, durable.Shared)
 		if err == nil {
-			_ = x.Convert(ctx) // without it, the search is only slower
+			_ = x.Convert(ctx)               // without it, the search is only slower
+			_ = EraseInIndex(ctx, x, l.Home) // the next query tries again
 			a, err := Search(ctx, x, l.Home, q)
 			l.Home.Store.Close() // so that reading leaves no files of SQLite behind
 			return a, errors.Join(err, release())

@@ -20,24 +20,37 @@ type Selection struct {
 	Calls      []wire.Call // oldest first
 	HasMore    bool        // the query selects others too
 	FirstEntry int64       // the source has pruned the calls before it
+
+	// These are the sums of all pages so far; see [wire.CallPage].
+	Expired, Partial int64
+	PartialCalls     []wire.Call
+}
+
+func (s *Selection) add(page *wire.CallPage) {
+	s.Calls = append(s.Calls, page.Calls...)
+	s.FirstEntry = page.FirstEntry
+	s.Expired += page.Expired
+	s.Partial += page.Partial
+	s.PartialCalls = append(s.PartialCalls, page.PartialCalls...)
+	s.PartialCalls = s.PartialCalls[:min(len(s.PartialCalls), wire.PartialCallsMax)]
 }
 
 // Latest returns the latest count calls that a query selects.
 func Latest(ctx context.Context, from Source, q wire.CallQuery, count int) (*Selection, error) {
-	var chosen []wire.Call
+	latest := &Selection{}
 	for {
-		q.Limit = min(count+1-len(chosen), wire.PageItemsMax)
+		q.Limit = min(count+1-len(latest.Calls), wire.PageItemsMax)
 		page, err := from.List(ctx, q)
 		if err != nil {
 			return nil, err
 		}
 
-		chosen = append(chosen, page.Calls...)
-		hasMore := len(chosen) > count
-		if q.Before = page.Next; hasMore || q.Before == 0 {
-			chosen = chosen[:min(len(chosen), count)]
-			slices.Reverse(chosen)
-			return &Selection{Calls: chosen, HasMore: hasMore, FirstEntry: page.FirstEntry}, nil
+		latest.add(page)
+		latest.HasMore = len(latest.Calls) > count
+		if q.Before = page.Next; latest.HasMore || q.Before == 0 {
+			latest.Calls = latest.Calls[:min(len(latest.Calls), count)]
+			slices.Reverse(latest.Calls)
+			return latest, nil
 		}
 	}
 }
@@ -48,23 +61,23 @@ const selectedMax = 10 * wire.PageItemsMax // calls that [All] holds at a time
 func All(ctx context.Context, from Source, q wire.CallQuery, each func(*Selection) error) error {
 	q.Limit, q.After, q.ByTime = wire.PageItemsMax, 1, true
 
-	var chosen []wire.Call
+	part := &Selection{}
 	for {
 		page, err := from.List(ctx, q)
 		if err != nil {
 			return err
 		}
 
-		chosen = append(chosen, page.Calls...)
-		if q.After = page.Next; q.After != 0 && len(chosen) < selectedMax {
+		part.add(page)
+		if q.After = page.Next; q.After != 0 && len(part.Calls) < selectedMax {
 			continue
 		}
 
-		part := &Selection{Calls: chosen, HasMore: q.After != 0, FirstEntry: page.FirstEntry}
+		part.HasMore = q.After != 0
 		if err := each(part); err != nil || !part.HasMore {
 			return err
 		}
-		chosen = chosen[:0]
+		part.Calls = part.Calls[:0]
 	}
 }
 

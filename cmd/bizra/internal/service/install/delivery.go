@@ -55,6 +55,10 @@ func (s *Status) CheckDelivery(now time.Time) wire.Finding {
 	case s.Problem != "":
 		return finding("service-unreachable", late,
 			waiting+", and the service is not accepting records: "+s.Problem, "run `"+s.LogCommand+"`")
+	case s.ErasureFailure != "":
+		return finding("erasure-failed", wire.SeverityFault,
+			"texts that region "+s.Region+" has erased may remain on this machine: "+s.ErasureFailure,
+			"fix the cause; the service tries again each minute")
 	case waited > deliverySlow:
 		return finding("delivery-slow", late,
 			waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "delivery is slow"),

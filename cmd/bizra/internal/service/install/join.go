@@ -11,6 +11,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/erasure"
 	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
@@ -239,6 +240,7 @@ func (h *installation) confirmDivert(ctx context.Context, from, to string) (bool
 	ctx, cancel := withTimeout(ctx, lastFlushTimeout)
 	defer cancel()
 
+	erasure.Enable(h.home)
 	_, _ = govern.New(h.home).Flush(ctx) // the status says what is left
 	s, err := h.home.Status()
 	if err != nil || len(s.Unsent) == 0 {

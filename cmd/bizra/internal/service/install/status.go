@@ -61,6 +61,8 @@ type Status struct {
 	Refused int `json:"refused"`
 	// DamagedFiles are the damaged stores that `bizra up` has set aside. They have commands and arguments.
 	DamagedFiles []string `json:"damaged_files,omitempty"`
+	// ErasureFailure says why this machine could not apply the region's erasures.
+	ErasureFailure string `json:"erasure_failure,omitempty"`
 	// OpenBreakers has the ids of the agents whose circuit breaker is open.
 	OpenBreakers []string `json:"open_breakers,omitempty"`
 	// Denied says why all calls of an agent are denied, by agent_id.
@@ -207,6 +209,7 @@ func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
 	s.Refused = of.Rejected
 	s.Denied = of.Denied
 	s.OpenBreakers = home.Outbox().OpenBreakers(ctx)
+	_ = home.Store.View(func(tx *store.Tx) { s.ErasureFailure = tx.Erasures().Failure }) // it was just read
 	s.Protected = of.Protected
 	s.Unsigned = of.Unsigned
 	s.Unproven = of.Unproven

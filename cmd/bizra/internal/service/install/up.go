@@ -466,7 +466,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 	}
 
 	again := func() error {
-		closed := region + time.Now().UTC().Format("-until-20060102-150405")
+		closed := u.Dir.Path(homedir.ClosedRegion + time.Now().UTC().Format("20060102-150405"))
 		if err := os.Rename(region, closed); err != nil {
 			return fmt.Errorf("move the old ledger: %w", err)
 		}
