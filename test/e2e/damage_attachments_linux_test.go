@@ -240,7 +240,7 @@ func TestDamagedAttachments_AreRecordedAsLostByRecovery(t *testing.T) {
 		{"ledger", "backup", "--node", successor.Ready.HTTP, "--out", dir},
 		{"ledger", "audit", "--backup", dir},
 	} {
-		if said := r.MustBizra(append(args, "--federation", r.Document)...); !strings.Contains(said, "(1 recorded as lost") {
+		if said := r.MustBizra(append(args, "--federation", r.Document)...); !strings.Contains(said, "1 input is expired, or recorded as lost") {
 			t.Errorf("%q said %q, want it to count the lost input", args, said)
 		}
 	}
