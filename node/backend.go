@@ -134,12 +134,6 @@ func toAPIError(err error) error {
 			Type:       wire.TypeAttachmentsDamaged,
 			Err:        err,
 		}
-	case errors.Is(err, backup.ErrExpiredNotArchived):
-		return &api.UnavailableError{
-			Reason:     err.Error(),
-			ReadAdvice: "Mount the archive. If it is lost, run the voter with --archive none until the next backup.",
-			Err:        err,
-		}
 	case errors.Is(err, attachmentstore.ErrDamaged):
 		return &api.UnavailableError{
 			Reason:     "this voter cannot read the attachments, because a file on its disk is damaged",

@@ -49,7 +49,8 @@ func (p *pruning) listOpenRequests(v *fsm.View) (map[int64]bool, error) {
 	}
 }
 
-// withArchived replaces the markers of expired attachments with the archive's copies. It may end before next.
+// withArchived replaces the markers of expired attachments with the archive's copies, where it has any. It may end
+// before next.
 func (b backend) withArchived(
 	v *fsm.View, records []attachmentstore.Record, next, bytesMax int64,
 ) ([]attachmentstore.Record, int64, error) {
@@ -64,7 +65,7 @@ func (b backend) withArchived(
 		return nil, 0, err
 	}
 	first := records[at].Entry
-	archived, end, err := b.n.state.archive.ExpiredAttachments(v.Ledger(), erasures, first, next-1, bytesMax)
+	archived, end, err := b.n.state.archive.PrunedAttachments(v.Ledger(), erasures, first, next-1, bytesMax)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -73,10 +74,15 @@ func (b backend) withArchived(
 	for i := range records {
 		isExpired[records[i].Entry] = isExpired[records[i].Entry] || records[i].IsExpiryMarker()
 	}
-	records = slices.DeleteFunc(records, func(r attachmentstore.Record) bool {
-		return isExpired[r.Entry] || r.Entry >= end
-	})
 	archived = slices.DeleteFunc(archived, func(r attachmentstore.Record) bool { return !isExpired[r.Entry] })
+
+	isArchived := map[int64]bool{}
+	for i := range archived {
+		isArchived[archived[i].Entry] = true
+	}
+	records = slices.DeleteFunc(records, func(r attachmentstore.Record) bool {
+		return isArchived[r.Entry] || r.Entry >= end
+	})
 
 	records = append(records, archived...)
 	slices.SortStableFunc(records, func(a, b attachmentstore.Record) int { return cmp.Compare(a.Entry, b.Entry) })

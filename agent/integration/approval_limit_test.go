@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -25,7 +26,8 @@ func TestLimit_HoldsAcrossInstances(t *testing.T) {
 	first, second := region.newContainer(), region.newContainer()
 	region.approve(first, wantHeld(t, first, refundOf(t, 200), ""))
 
-	if runs := countConcurrentRuns(t, refundOf(t, 100), first, first, first, second, second, second); runs != 2 {
+	ofOrder := func(n int) *policy.Call { return refundOfOrder(t, 100, strconv.Itoa(n)) }
+	if runs := countRunsOf(t, ofOrder, first, first, first, second, second, second); runs != 2 {
 		t.Errorf("%d refunds of 100 ran under a limit of 250", runs)
 	}
 	wantFinalDenial(t, first, refundOf(t, 200), "200 of 250")

@@ -180,10 +180,16 @@ func wantRetryable(t *testing.T, home *governtest.Home, call *policy.Call, becau
 // countConcurrentRuns makes a call in each home at the same time, and returns how many may run.
 func countConcurrentRuns(t *testing.T, call *policy.Call, homes ...*governtest.Home) int32 {
 	t.Helper()
+	return countRunsOf(t, func(int) *policy.Call { return call }, homes...)
+}
+
+// countRunsOf is [countConcurrentRuns] with a call for each position in homes.
+func countRunsOf(t *testing.T, callAt func(int) *policy.Call, homes ...*governtest.Home) int32 {
+	t.Helper()
 	var runs atomic.Int32
 	var all sync.WaitGroup
-	for _, home := range homes {
-		own := *call
+	for i, home := range homes {
+		own := *callAt(i)
 		own.ID = store.NewID()
 		all.Go(func() {
 			if home.Before(t.Context(), &own).Verdict == effect.Allow {

@@ -142,8 +142,12 @@ func (v *agingVoter) refund(session, order string, more ...any) *outcome.Receipt
 // archiveHas runs a backup, and reports whether a text is in its attachments.
 func (v *agingVoter) archiveHas(text string) bool {
 	v.t.Helper()
-	v.mustRun(root.ExitOK, "ledger", "backup", "--out", v.archive)
-	files := check.Must(filepath.Glob(filepath.Join(v.archive, "attachments", "*")))
+	out := v.archive
+	if out == retention.NoArchive {
+		out = filepath.Join(v.t.TempDir(), "backup")
+	}
+	v.mustRun(root.ExitOK, "ledger", "backup", "--out", out)
+	files := check.Must(filepath.Glob(filepath.Join(out, "attachments", "*")))
 	return slices.ContainsFunc(files, func(path string) bool {
 		return bytes.Contains(check.Must(os.ReadFile(path)), []byte(text))
 	})

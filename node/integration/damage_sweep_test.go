@@ -348,7 +348,7 @@ func (u *usedRegion) checkRepair(t *testing.T, n *node.Node, dir string, damage 
 
 	// The voter still has the text of a pruned memory, so only the input of a call may be lost.
 	check.NoError(t, u.examine(t, n, func(proof acknowledged) bool {
-		return isLossReported && proof.isCall && proof.index() < tileWidth && damage.touches(proof.text)
+		return isLossReported && proof.isCall && proof.index() <= u.lastExpired && damage.touches(proof.text)
 	})...)
 	n.Prune(t.Context())
 	check.Equal(t, archiveFault(n), "")

@@ -45,9 +45,11 @@ func (a acknowledged) index() int64 { return *a.receipt.Index }
 type usedRegion struct {
 	dataDir, backup fileTree
 	unerased        fileTree // the backup before the erasure
-	document        *federation.Document
-	operator        *pci.PrivateKey
-	proofs          []acknowledged
+
+	lastExpired int64 // up to this entry, only the archive has the inputs
+	document    *federation.Document
+	operator    *pci.PrivateKey
+	proofs      []acknowledged
 }
 
 // regionBuilder records what it submits.
@@ -81,6 +83,7 @@ func buildUsedRegion(t *testing.T) *usedRegion {
 	b.callMany(tileWidth / 2)
 	b.backUp(archive)
 	used.unerased = readTree(t, archive)
+	used.lastExpired = b.proofs[len(b.proofs)-1].index()
 
 	b.advanceDays(1, 1, 1, 1, 1)
 	b.callMany(tileWidth / 2)

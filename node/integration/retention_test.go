@@ -187,8 +187,8 @@ func TestRetention_ReportsHungArchive(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "archive")
 	v := startVoter(t, withRetention(2, archive))
 	v.advanceDays(tileWidth)
-	v.backUp(archive)
 	v.advanceDays(1, 1, 1, 1)
+	v.backUp(archive)
 	v.pruneAndExpect("with a backup", tileWidth, "")
 
 	for _, name := range []string{"checkpoint", filepath.Join("tile", "entries", "000")} {

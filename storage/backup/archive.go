@@ -373,7 +373,7 @@ func (a *Archive) Tile(t tlog.Tile) ([]byte, error) {
 	return data, err
 }
 
-// PrunedAttachments returns the attachments of entries that a node has pruned, as [attachmentstore.Store.ReadRange]
+// PrunedAttachments returns attachments that a node has pruned or let expire, as [attachmentstore.Store.ReadRange]
 // does, but at most those of one tile. It leaves out erased attachments, and those that their entry has not signed. If
 // the node has no archive or cannot read it, the error is a [*ledger.PrunedError].
 func (a *Archive) PrunedAttachments(
@@ -408,24 +408,6 @@ func (a *Archive) PrunedAttachments(
 		}
 	}
 	return signed, next, nil
-}
-
-// ErrExpiredNotArchived means that a node cannot read expired attachments.
-var ErrExpiredNotArchived = errors.New("the attachments have expired on this voter, and its archive lacks them")
-
-// ExpiredAttachments is [Archive.PrunedAttachments] for entries that the node still has. So these cannot show that the
-// archive is not mounted.
-func (a *Archive) ExpiredAttachments(
-	view ledger.View, erasures []entry.Erasure, first, last, bytesMax int64,
-) ([]attachmentstore.Record, int64, error) {
-	ctx := context.Background()
-	certified, err := readWithin(ctx, a, readTimeout, func() (*checkpoint.Checkpoint, error) {
-		return a.dir.latestCheckpoint(ctx)
-	})
-	if err != nil || certified.Size <= first {
-		return nil, 0, ErrExpiredNotArchived
-	}
-	return a.PrunedAttachments(view, erasures, first, min(last, certified.Size-1), bytesMax)
 }
 
 // HasAttachments returns an error unless the archive has a voter's attachments of the entries in [from, to).

@@ -304,17 +304,25 @@ func (r *run) countMissingInputs(ctx context.Context, store *attachmentstore.Sto
 	return r.saveIncomplete(slices.Concat(r.report.MissingInputs.Unaccepted, r.skipped))
 }
 
-// acceptLoss records, after a repair, which of the inputs that the node has pruned are still missing. No voter has
-// them, so later runs and audits could otherwise never pass.
+// acceptLoss records, after a repair, which of the inputs that the node has pruned or let expire are still missing. No
+// voter has them, so later runs and audits could otherwise never pass.
 func (r *run) acceptLoss(store *attachmentstore.Store) error {
 	if !r.All || !r.isRepairComplete() {
 		return nil
 	}
 
+	var lost []int64
 	missing := &r.report.MissingInputs
-	r.report.Lost, _ = slices.BinarySearch(missing.Unaccepted, r.first)
-	lost := missing.Unaccepted[:r.report.Lost]
-	missing.Unaccepted = missing.Unaccepted[r.report.Lost:]
+	missing.Unaccepted = slices.DeleteFunc(missing.Unaccepted, func(index int64) bool {
+		_, hasExpired := slices.BinarySearch(r.unarchived, index)
+		isLost := index < r.first || hasExpired
+		if isLost {
+			lost = append(lost, index)
+		}
+		return isLost
+	})
+
+	r.report.Lost = len(lost)
 	missing.Accepted += int64(len(lost))
 	return store.Add(attachmentstore.EncodeLossMarkers(lost))
 }
@@ -518,6 +526,12 @@ func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) (_ []
 	attached := attachment.Attachment{Text: listed.Text}
 	if !pci.DecodeHex(attached.Salt[:], listed.Salt) {
 		return nil, invalidf("the node returned a malformed salt for an attachment of entry %d", listed.Index)
+	}
+
+	// The node's archive should have had the text, so only a repair may accept that it is missing.
+	if attached.IsLossMarker() && r.hasArchive && listed.Index >= r.first {
+		r.unarchived = append(r.unarchived, listed.Index)
+		return block, nil
 	}
 
 	// The files of an interrupted run may be damaged, so their inputs are read back.

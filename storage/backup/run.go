@@ -152,7 +152,8 @@ type run struct {
 	first     int64                  // the node has pruned the entries before it
 	report    Report
 
-	hasArchive bool // the node was given one, whether it can read it or not
+	hasArchive bool    // the node was given one, whether it can read it or not
+	unarchived []int64 // entries whose attachments have expired on the node, and which its archive lacks
 
 	// The fields below are set only once the certificate is verified.
 	now    checkpoint.Checkpoint

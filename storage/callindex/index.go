@@ -111,11 +111,12 @@ type Index struct {
 
 	attachments atomic.Pointer[Attachments] // nil until [Index.UseAttachments]
 
-	entries    atomic.Int64  // number of ledger entries that [Index.Follow] has read
-	generation atomic.Value  // see [Index.Generation]
-	want       func()        // closes wanted; may be called several times
-	wanted     chan struct{} // closed when somebody needs the index
-	awaited    chan struct{} // ends the pause of [Index.Follow], because a request waits
+	followed   atomic.Pointer[Ledger] // while [Index.Follow] runs
+	entries    atomic.Int64           // number of ledger entries that [Index.Follow] has read
+	generation atomic.Value           // see [Index.Generation]
+	want       func()                 // closes wanted; may be called several times
+	wanted     chan struct{}          // closed when somebody needs the index
+	awaited    chan struct{}          // ends the pause of [Index.Follow], because a request waits
 
 	offers offers
 	missed int64 // entries that were pruned before [Index.Follow] read them; only its goroutine uses this

@@ -49,6 +49,9 @@ type Ledger interface {
 // An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.EnableFollowing]
 // or [Index.Await]. After a restart, it continues at once.
 func (x *Index) Follow(ctx context.Context, source Ledger, failed func(error)) {
+	x.followed.Store(&source)
+	defer x.followed.CompareAndSwap(&source, nil)
+
 	if err := x.Write(ctx, func(w *Writer) error {
 		if place := w.Cursor(cursorLedger); place != "" {
 			var next int64
@@ -154,7 +157,7 @@ func (x *Index) Await(ctx context.Context, size int64) (int64, error) {
 	for {
 		changed := x.Changed()
 		has := x.entries.Load()
-		if has >= size || size-has > awaitedMax {
+		if size == 0 || (has >= size && x.isCompared()) || size-has > awaitedMax {
 			return has, nil
 		}
 
@@ -167,6 +170,24 @@ func (x *Index) Await(ctx context.Context, size int64) (int64, error) {
 			return 0, ctx.Err()
 		}
 	}
+}
+
+// isCompared reports whether the index is known to belong to the ledger. Until then, its count may be another one's.
+func (x *Index) isCompared() bool { return x.generation.Load() != nil }
+
+// AwaitFollowed is [Index.Await] for all entries of the ledger that the index follows in this process, if any.
+func (x *Index) AwaitFollowed(ctx context.Context) error {
+	source := x.followed.Load()
+	if source == nil {
+		return nil
+	}
+
+	size, err := fsm.Query(*source, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
+	if err != nil {
+		return nil //nolint:nilerr // the log must stay readable when the voter has failed
+	}
+	_, err = x.Await(ctx, size)
+	return err
 }
 
 // Generation returns the id of the generation of the ledger with which the index was last compared.
@@ -240,7 +261,7 @@ func (x *Index) publishProgress(build int64, generation string, entries int64) {
 		return
 	}
 
-	if generation != x.Generation() {
+	if generation != x.generation.Load() {
 		// The count of one generation must never be seen with the id of another.
 		x.entries.Store(0)
 		x.generation.Store(generation)

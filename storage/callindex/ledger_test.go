@@ -162,7 +162,7 @@ func TestAwait_WaitsOnlyForSmallLag(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer x.Close()
-			x.entries.Store(has)
+			x.publishProgress(x.builds.Load(), x.Generation(), has)
 
 			began := time.Now()
 			got, err := x.Await(t.Context(), has+missing)

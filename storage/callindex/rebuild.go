@@ -195,8 +195,8 @@ func (w *Writer) restore(rows []*Row) error {
 			continue
 		}
 
-		// The ledger may be another one now, whose entry at that index is another call. If not, it sets this again.
-		row.Awaits = 0
+		// The ledger may be another one now, whose entry at that index is another call. If not, it sets these again.
+		row.Awaits, row.ConversationSum, row.OutputSum = 0, nil, nil
 		w.insert(row)
 	}
 	return w.err

@@ -52,7 +52,11 @@ func Search(
 	}
 
 	updateAndSearch := func() (err error) {
-		if err = UpdateIndex(ctx, index, home); err == nil {
+		// Only the ledger has a call's context and result.
+		if err = index.AwaitFollowed(ctx); err == nil {
+			err = UpdateIndex(ctx, index, home)
+		}
+		if err == nil {
 			response, err = search(ctx, index, query)
 		}
 		return err
