@@ -38,3 +38,12 @@ func ParseCredits(text string) (int64, error) {
 	}
 	return n, nil
 }
+
+// FormatRounded formats an amount that tax or a division has given up to six decimal places. It rounds down to two.
+func FormatRounded(micro int64) string {
+	const hundredth = Credit / 100
+	if micro > 0 && micro < hundredth {
+		return "<0.01"
+	}
+	return FormatCredits(micro - micro%hundredth)
+}

@@ -27,9 +27,18 @@ func TestEndpointsDocument(t *testing.T) {
 				}
 			}
 			want += fmt.Sprintf("| `%s %s` | %s | %s | %v |\n",
-				rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.summary, strings.Join(names, ", "), rt.role)
+				rt.method, strings.Replace(rt.path, "{path...}", "…", 1), rt.summary, strings.Join(names, ", "), describeRole(&rt))
 		}
 	}
 
 	manual.CheckPart(t, "../../docs/reference/http.md", "endpoints", want)
+}
+
+// describeRole says who may use a route.
+func describeRole(rt *route) string {
+	hasPublicPart := strings.HasSuffix(rt.path, "/history") || strings.Contains(rt.path, "/requests/")
+	if rt.showsEntries && !hasPublicPart {
+		return "reader, or an agent with its own key"
+	}
+	return rt.role.String()
 }

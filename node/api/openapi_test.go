@@ -86,7 +86,7 @@ func TestDocsPage(t *testing.T) {
 
 type object = map[string]any
 
-const about = `Submit proofs to a region, read its audit log, and stream live events. See docs/reference/http.md for details.
+const about = `Submit proofs to a region, read its audit log, and stream live events.
 
 You can send requests to any node in the region. Every GET endpoint also supports HEAD. Unknown query parameters are rejected. Later versions may add fields to responses, so ignore any that you do not recognize.
 
@@ -174,7 +174,7 @@ func describe(t *testing.T, sections []section) object {
 			"token": object{
 				"type":        "http",
 				"scheme":      "bearer",
-				"description": "See docs/cluster/access.md for roles and tokens.",
+				"description": "A token from `bizra access token --role ROLE --name NAME`.",
 			},
 		}},
 	}
@@ -194,7 +194,7 @@ type describer struct {
 }
 
 func (d *describer) operation(rt *route, tag string) object {
-	op := object{"tags": []string{tag}, "summary": rt.summary, "responses": d.responses(rt)}
+	op := object{"tags": []string{tag}, "summary": rt.summary, "description": "Role: " + describeRole(rt) + ".", "responses": d.responses(rt)}
 	var params []object
 	for _, p := range rt.params {
 		params = append(params, object{

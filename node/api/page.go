@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/node/ui"
@@ -155,7 +156,10 @@ func (s *Server) addLogin(mux *http.ServeMux) error {
 	return nil
 }
 
-// streamPage serves the event stream of a page, and ends it when the server stops. The limit for event streams applies.
+const signOutPoll = 500 * time.Millisecond
+
+// streamPage serves the event stream of a page, and ends it when the server stops or the visitor signs out. The
+// limit for event streams applies.
 func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, pages http.Handler) error {
 	release, err := s.streams.acquire(r.Context())
 	if err != nil {
@@ -167,10 +171,15 @@ func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, pages http.H
 	defer cancel()
 
 	go func() {
-		select {
-		case <-s.stopping:
-			cancel()
-		case <-ctx.Done():
+		defer cancel()
+		for !s.sso.HasSignedOut(r) {
+			select {
+			case <-time.After(signOutPoll):
+			case <-s.stopping:
+				return
+			case <-ctx.Done():
+				return
+			}
 		}
 	}()
 

@@ -2,6 +2,7 @@ package ui_test
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -23,7 +24,7 @@ func TestAgentsPage(t *testing.T) {
 
 	text := s.get("/agents", http.StatusOK)
 	expectWords(t, text, "has 1 agent. Records from 1 agent are missing", "bot acme no 0.83 closed support", "Records 2 to 4 are missing",
-		"fay-key approver fay no 0.83 closed finance unknown")
+		"fay approver, as fay-key fay no 0.83 closed finance unknown")
 	if !strings.Contains(text, `href="/ledger/`+last+`?`) {
 		t.Errorf("the last record is not entry %s:\n%s", last, text)
 	}
@@ -40,15 +41,17 @@ func TestAgentsPage(t *testing.T) {
 	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "Showing 0 agents.", "fay-key")
 }
 
-func TestAgentsPage_RefusesStream(t *testing.T) {
+func TestAgentsPage_StreamsOnlyBeats(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
 	r := check.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, s.url+"/agents", nil))
 	r.Header.Set("Accept", wire.MediaEvents)
-	if _, res := s.do(r); res.StatusCode != http.StatusNoContent {
-		t.Errorf("got %s, want the status that ends a browser's attempts", res.Status)
-	}
+	res := check.Must(http.DefaultClient.Do(r))
+	defer res.Body.Close()
+
+	const want = "retry: 2000\n\nevent: beat\n"
+	check.Equal(t, string(check.Must(io.ReadAll(io.LimitReader(res.Body, int64(len(want)))))), want)
 }
 
 func TestAgentsPage_NamesGapsOnOtherPagesOnce(t *testing.T) {

@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"html/template"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +17,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -32,18 +35,24 @@ var (
 	errNotWaiting = errors.New("this call is no longer pending")
 )
 
-// asksMax limits the cards of a page. It leaves room for the calls of this machine, and for those of other keys.
-const asksMax = 2 * operate.PageCallsMax
-
 type approvalsPage struct {
 	Lead, Text   string
 	Fault        string // of the list, or of a decision whose form is no longer shown
 	Asks         []approvalCard
-	More         bool // some calls are not shown
+	More         bool // the region has more calls than a client reads
 	Approved     []approvalCard
-	Decides      bool // the page has buttons
+	MoreApproved int
+	Confirmed    *confirmation // of the decision that has led here, or nil
+	Decides      bool          // the page has buttons
 	NoPassphrase bool
-	Flags        string // options with which a command reaches this node
+	Flags        string       // options with which a command reaches this node
+	Place        template.URL // see [placeOf]
+
+	// Only for the list.
+	IsList               bool
+	Search               string
+	First, Last, Matches int    // the numbers of the cards, among those that match
+	Previous, Next       string // addresses
 }
 
 // draftDecision is a decision that a person has begun: on which call, and what went wrong with it.
@@ -82,11 +91,16 @@ type affectedTarget struct {
 const approvedFor = time.Hour // unless the approval is for one attempt
 
 func (h *Handler) listPending(q *request, id string) (operate.PendingCalls, error) {
+	countMax := operate.PageCallsMax // the other pages need only their badge
+	if strings.HasPrefix(q.URL.Path, "/approvals") {
+		countMax = operate.AllCalls
+	}
+
 	if h.cfg.Approvals != nil {
-		return h.cfg.Approvals.Pending(q.Context(), id, operate.PageCallsMax)
+		return h.cfg.Approvals.Pending(q.Context(), id, countMax)
 	}
 	onlyReads := operate.Approver{Region: h.cfg.Region.WithToken(q.token)}
-	return onlyReads.Pending(q.Context(), id, operate.PageCallsMax)
+	return onlyReads.Pending(q.Context(), id, countMax)
 }
 
 func parseDraftDecision(r *http.Request) draftDecision {
@@ -154,7 +168,8 @@ func (h *Handler) approvalsContent(req *request, begun *draftDecision) (*content
 	}
 
 	page := &approvalsPage{Fault: begun.fault, Decides: h.cfg.Approvals != nil, NoPassphrase: h.cfg.NoPassphrase}
-	page.Flags = req.logFlags
+	page.Flags, page.Place = req.logFlags, placeOf(req.Request)
+	page.Confirmed = h.confirmations.find(req.URL.Query().Get("decided"))
 	shown := &content{page: "approvals", title: "Approvals", data: page}
 	page.setHeadline(req.pendingCount())
 	if err != nil && page.Fault == "" {
@@ -171,9 +186,9 @@ func (h *Handler) approvalsContent(req *request, begun *draftDecision) (*content
 		if begun.id != "" && page.Fault == "" {
 			page.Fault = asSentence(err)
 		}
-		page.More = list.More
+		page.More, page.IsList = list.More, true
 		page.addCalls(req, list.Calls)
-		shown.isEmpty = len(list.Calls) == 0 && begun.id == ""
+		shown.isEmpty = len(list.Calls) == 0 && begun.id == "" && page.Confirmed == nil
 		return shown, nil
 	}
 
@@ -191,19 +206,6 @@ func (h *Handler) approvalsContent(req *request, begun *draftDecision) (*content
 	}
 	page.Asks = []approvalCard{card}
 	return shown, nil
-}
-
-func (p *approvalsPage) addCalls(q *request, calls []operate.PendingCall) {
-	for i := range calls {
-		switch call := &calls[i]; {
-		case call.Approved():
-			p.Approved = append(p.Approved, newApprovalCard(q, call))
-		case len(p.Asks) < asksMax:
-			p.Asks = append(p.Asks, newApprovalCard(q, call))
-		default:
-			p.More = true
-		}
-	}
 }
 
 func (p *approvalsPage) setHeadline(waiting badge) {
@@ -231,7 +233,7 @@ func newApprovalCard(req *request, waiting *operate.PendingCall) approvalCard {
 	question.addEffects()
 
 	hasRun := waiting.Equal != nil && !waiting.Equal.Unknown
-	question.Doubtful = question.Final || waiting.Origins != "" || hasRun
+	question.Doubtful = question.Final || waiting.Origins != "" || waiting.Outdated != "" || hasRun
 
 	left := waiting.Until.Time().Sub(req.now)
 	question.Left = format.Duration(max(left, 0))
@@ -262,11 +264,33 @@ func (c *approvalCard) addCall() {
 			c.Others = append(c.Others, arg)
 		}
 	}
+	if !isShell {
+		title += formatNestedAmounts(c.Others)
+	}
 
 	c.Title = splitCommand(title, "")
 
-	// Short arguments come first, so that the name of a file is before its content.
-	slices.SortStableFunc(c.Others, func(x, y operate.Argument) int { return len(x.Text) - len(y.Text) })
+	// Short arguments come next after amounts, so that the name of a file is before its content.
+	rank := func(arg operate.Argument) int {
+		if action.IsAmount(arg.Name) && len(arg.Text) <= titleBytesMax {
+			return -1
+		}
+		return len(arg.Text)
+	}
+	slices.SortStableFunc(c.Others, func(x, y operate.Argument) int { return rank(x) - rank(y) })
+}
+
+// formatNestedAmounts returns the short amounts within the arguments, each after a space.
+func formatNestedAmounts(arguments []operate.Argument) (text string) {
+	for _, arg := range arguments {
+		value, _ := pci.Parse([]byte(arg.Text), pci.Limits{BytesMax: len(arg.Text)}) // other text has no fields
+		for _, amount := range action.NestedAmounts(pci.Field{Name: arg.Name, Value: value}) {
+			if word := " " + action.Word(amount.Name) + "=" + action.PlainJSON(amount.Value); len(word) <= titleBytesMax {
+				text += word
+			}
+		}
+	}
+	return text
 }
 
 // quoteValue quotes the text of an argument if it could pass for several arguments. JSON shows where it ends.
@@ -334,9 +358,13 @@ func (h *Handler) handleDecision(w http.ResponseWriter, r *http.Request) {
 
 	r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
 	begun := parseDraftDecision(r)
-	err := h.submitDecision(r, &begun)
+	call, err := h.submitDecision(r, &begun)
 	if err == nil {
-		http.Redirect(w, r, "/approvals", http.StatusSeeOther)
+		next := "/approvals/" + url.PathEscape(call.ID)
+		if begun.step != operate.RevealCall {
+			next = "/approvals?decided=" + h.confirmations.add(call, begun.step) + string(placeOf(r))
+		}
+		http.Redirect(w, r, next, http.StatusSeeOther)
 		return
 	}
 
@@ -353,11 +381,11 @@ func (h *Handler) handleDecision(w http.ResponseWriter, r *http.Request) {
 var errTries = errors.New(
 	"too many incorrect passphrases: wait 10 minutes, or run `bizra approve` in a terminal")
 
-func (h *Handler) submitDecision(r *http.Request, begun *draftDecision) error {
+func (h *Handler) submitDecision(r *http.Request, begun *draftDecision) (*operate.PendingCall, error) {
 	list, listErr := h.cfg.Approvals.Pending(r.Context(), begun.id, operate.PageCallsMax)
 	call, err := begun.find(list.Calls)
 	if err != nil {
-		return cmp.Or(listErr, err)
+		return nil, cmp.Or(listErr, err)
 	}
 
 	asked := false
@@ -372,12 +400,12 @@ func (h *Handler) submitDecision(r *http.Request, begun *draftDecision) error {
 	decision := operate.Decision{Choice: begun.step, For: approvedFor, Reason: begun.reason}
 	err = h.cfg.Approvals.Decide(r.Context(), call, decision, passphrase)
 	if errors.Is(err, keyfile.ErrPassphrase) {
-		return keyfile.ErrPassphrase // without the path of the key
+		return nil, keyfile.ErrPassphrase // without the path of the key
 	}
 	if asked {
 		h.tries.recordSuccess()
 	}
-	return err
+	return call, err
 }
 
 func (q *request) pendingCount() badge {

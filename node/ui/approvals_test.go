@@ -232,13 +232,8 @@ func TestApprovalsPage_LimitsListedCalls(t *testing.T) {
 	}
 
 	s := newSite(t, func(c *ui.Config) { c.Approvals = flood })
-	text := s.get("/approvals", http.StatusOK)
-	if cards := strings.Count(text, `class="ask card"`); cards != 50 || !strings.Contains(text, "50+<span class=\"sr\"> pending") {
-		t.Errorf("of 60 calls the page shows %d, want 50 and a badge that says that there are more", cards)
-	}
-	if !strings.Contains(text, "More calls will appear") {
-		t.Error("the page does not say that it leaves calls out")
-	}
+	expectSubstrings(t, s.get("/network", http.StatusOK), `50+<span class="sr"> pending`)
+	check.Equal(t, strings.Count(s.get("/approvals", http.StatusOK), `class="ask card"`), 25)
 	if !strings.Contains(s.get("/approvals/call59", http.StatusOK), `id="call59"`) {
 		t.Error("the newest call is not shown at its own address")
 	}

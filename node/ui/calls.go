@@ -64,7 +64,7 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 	}
 
 	page := &callsPage{
-		logPage: newLogPage("/calls", filters, "person", "tool", "rule", "session", "by", "until", "partial"),
+		logPage: newLogPage("/calls", filters, "person", "tool", "session", "by", "until", "partial"),
 		Local:   h.cfg.Calls != nil,
 	}
 	if req.state.err == nil {
@@ -99,7 +99,7 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 		page.Older = filters.urlWith("/calls", "before", strconv.FormatInt(list.Next, 10))
 	}
 
-	h.summarize(req, filters, page)
+	h.summarize(req, filters, page, list.Calls)
 	page.Command = filters.cliCommand(req.logFlags)
 
 	// The calls of this machine do not depend on the node.
@@ -111,7 +111,7 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 
 // summarize adds the summary, bars and filter menus, which need counts. If they are not available, the page still shows
 // the log.
-func (h *Handler) summarize(q *request, f *filter, p *callsPage) {
+func (h *Handler) summarize(q *request, f *filter, p *callsPage, listed []wire.Call) {
 	since, until := f.period(q.now)
 	step := stepOf(until.Sub(since))
 
@@ -128,13 +128,19 @@ func (h *Handler) summarize(q *request, f *filter, p *callsPage) {
 	if err != nil {
 		p.Say = &summary{Lead: "Failed to count the calls."}
 	}
-	if f.isSelective() {
+	if !f.isCountedBySlots() {
 		if p.Say, err = h.summarizeAgents(q, f); err != nil {
 			h.logFailure(q.Request, "failed to count agents", err)
 		}
 	}
 
 	p.Bars = newBars(byTime, since, until, step)
+
+	// The list may have other calls than the counted period.
+	for i := range listed {
+		s.agents[listed[i].AgentID]++
+		s.rules[listed[i].Rule]++
+	}
 	p.Facets = s.facets(f)
 }
 
@@ -146,6 +152,9 @@ func periodOf(since string) string {
 		return "in the past day"
 	case since == "1h":
 		return "in the past hour"
+	case strings.ContainsAny(since, "-:"): // a date
+	case strings.HasSuffix(since, "m"):
+		return "in the past " + strings.TrimSuffix(since, "m") + " min"
 	case strings.HasSuffix(since, "d"):
 		return "in the past " + strings.TrimSuffix(since, "d") + " days"
 	case strings.HasSuffix(since, "h"):
@@ -156,16 +165,19 @@ func periodOf(since string) string {
 
 // callTotals counts the calls of a period by the values of the filters.
 type callTotals struct {
-	all                      int64
-	agents, verdicts, labels map[string]int64
+	all                             int64
+	agents, verdicts, labels, rules map[string]int64
 }
 
 func sumCalls(counts []wire.CallCount) *callTotals {
-	s := &callTotals{agents: map[string]int64{}, verdicts: map[string]int64{}, labels: map[string]int64{}}
+	s := &callTotals{
+		agents: map[string]int64{}, verdicts: map[string]int64{}, labels: map[string]int64{}, rules: map[string]int64{},
+	}
 	for _, c := range counts {
 		s.all += c.Calls
 		s.agents[c.AgentID] += c.Calls
 		s.verdicts[string(c.Verdict)] += c.Calls
+		s.rules[c.Rule] += c.Calls
 		for _, label := range c.Labels.Without(effect.Guessed).Names() {
 			s.labels[label] += c.Calls
 		}
@@ -211,9 +223,10 @@ func (s *callTotals) summarize(f *filter, period string) *summary {
 		add(s.verdicts[word], verdictClass(verdict), "was "+word, "were "+word, "verdict", word)
 	}
 
-	// Every call of a model has the label of its tier, which would hide one such as "production".
+	// Every call of a model has the label of its tier, which would hide one such as "production". Likewise for tools
+	// without a declaration.
 	labels := slices.DeleteFunc(sortByCount(s.labels), func(label string) bool {
-		return strings.HasPrefix(label, "model-")
+		return strings.HasPrefix(label, "model-") || label == "undeclared"
 	})
 	for _, label := range labels[:min(len(labels), 1)] {
 		add(s.labels[label], "", "involved "+label, "involved "+label, "effect", label)
@@ -294,15 +307,17 @@ func (h *Handler) summarizeAgents(q *request, filters *filter) (*summary, error)
 
 const choicesMax = 12
 
+// facets returns the menus. They have no numbers, because the counts know nothing of the other filters.
 func (s *callTotals) facets(chosen *filter) []facet {
-	counted := func(all string, counts map[string]int64, text func(string) string) []choice {
+	choices := func(all string, values []string, text func(string) string) []choice {
 		list := []choice{{Text: all}}
-		for _, v := range sortByCount(counts)[:min(len(counts), choicesMax)] {
-			list = append(list, choice{Text: text(v), Link: v, Count: counts[v]})
+		for _, v := range values[:min(len(values), choicesMax)] {
+			list = append(list, choice{Text: text(v), Link: v})
 		}
 		return list
 	}
 
+	delete(s.rules, "")
 	same := func(v string) string { return v }
 	effects := []choice{
 		{Text: "Any effect"},
@@ -316,9 +331,11 @@ func (s *callTotals) facets(chosen *filter) []facet {
 	return []facet{
 		chosen.scopeFacet("/calls"),
 		chosen.periodFacet("/calls"),
-		chosen.facet("/calls", "verdict", "Verdict", counted("Any verdict", s.verdicts, format.Capitalize)...),
-		chosen.facet("/calls", "agent", "Agent", counted("Any agent", s.agents, same)...),
-		chosen.facet("/calls", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
+		chosen.facet("/calls", "verdict", "Verdict", choices("Any verdict", outcome.Verdicts(), format.Capitalize)...),
+		chosen.facet("/calls", "result", "Result", choices("Any result", wire.Results(), format.Capitalize)...),
+		chosen.facet("/calls", "agent", "Agent", choices("Any agent", sortByCount(s.agents), same)...),
+		chosen.facet("/calls", "rule", "Rule", choices("Any rule", sortByCount(s.rules), same)...),
+		chosen.facet("/calls", "effect", "Effect", append(effects, choices("", sortByCount(s.labels), same)[1:]...)...),
 	}
 }
 

@@ -196,7 +196,7 @@ func TestCallsPage_HeadlineIgnoresModelCalls(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	expectWords(t, s.get("/calls?since=7d", http.StatusOK), "1 involved production")
+	expectWords(t, s.get("/calls?since=yesterday", http.StatusOK), "1 involved production")
 }
 
 func TestCallsPage_TruncatesArgumentsInList(t *testing.T) {
@@ -232,7 +232,7 @@ func TestCallsPage_HasBarsAndMenusForManyAgents(t *testing.T) {
 	}))
 
 	text := s.get("/calls?since=7d", http.StatusOK)
-	for _, want := range []string{"21,600 calls", `aria-label="Calls per `, "/calls?agent=support-0&amp;since=7d"} {
+	for _, want := range []string{"21,600 matching calls", `aria-label="Calls per `, "/calls?agent=support-0&amp;since=7d"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page lacks %s:\n%.3000s", want, text)
 		}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -22,11 +21,14 @@ const rowsMax = 100
 type filter struct {
 	values url.Values
 	query  wire.CallQuery
+	given  url.Values // before the filters in the search text were moved
+	zone   *time.Location
 }
 
 func filterNames() []string {
 	return []string{
-		"since", "until", "agent", "person", "verdict", "effect", "by", "tool", "rule", "session", "text", "partial",
+		"since", "until", "agent", "person", "verdict", "result", "effect", "by", "tool", "rule", "session", "text",
+		"partial",
 	}
 }
 
@@ -34,13 +36,14 @@ type filterError struct{ error }
 
 // newFilter reads the named filters and the cursor "before" from a query. An invalid value gives a filterError.
 func newFilter(values url.Values, now time.Time, names ...string) (*filter, error) {
-	filters := &filter{values: url.Values{}}
+	filters := &filter{values: url.Values{}, zone: now.Location()}
 	for _, name := range names {
 		if v := strings.TrimSpace(values.Get(name)); v != "" {
 			filters.values.Set(name, v)
 		}
 	}
 
+	filters.given = maps.Clone(filters.values)
 	filters.expandShorthand(names)
 
 	get := filters.values.Get
@@ -48,6 +51,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		Agent:   get("agent"),
 		Person:  get("person"),
 		Verdict: get("verdict"),
+		Result:  get("result"),
 		Effect:  get("effect"),
 		By:      get("by"),
 		Tool:    get("tool"),
@@ -58,10 +62,8 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		Limit:   rowsMax,
 	}
 
-	if verdict := get("verdict"); verdict != "" && !outcome.Verdict(verdict).Valid() {
-		return nil, filterError{
-			fmt.Errorf("unknown verdict %.40q: must be one of %s", verdict, strings.Join(outcome.Verdicts(), ", ")),
-		}
+	if err := filters.query.CheckOutcome(); err != nil {
+		return nil, filterError{err}
 	}
 
 	for name, at := range map[string]*time.Time{"since": &filters.query.Since, "until": &filters.query.Until} {
@@ -88,14 +90,10 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 	return filters, nil
 }
 
-// isSelective reports whether there are filters other than the period.
-func (f *filter) isSelective() bool {
-	for name := range f.values {
-		if name != "since" && name != "until" {
-			return true
-		}
-	}
-	return false
+// isCountedBySlots reports whether the calls that the filter selects are those of whole slots of the counts.
+func (f *filter) isCountedBySlots() bool {
+	since := f.query.Since
+	return len(f.values) == 0 || (len(f.values) == 1 && !since.IsZero() && since.Truncate(slotOfBar).Equal(since))
 }
 
 // expandShorthand moves filters such as agent:infra from the search text to the filters.
@@ -132,8 +130,15 @@ func (f *filter) urlWith(path, name, value string) string {
 
 func (f *filter) cliCommand(flags string) string {
 	parts := []string{"bizra log"}
+	times := map[string]time.Time{"since": f.query.Since, "until": f.query.Until}
 	for _, name := range filterNames() {
-		if v := f.values.Get(name); v != "" && name != "partial" {
+		v := f.values.Get(name)
+
+		// The command may run in another time zone than the browser.
+		if _, err := format.ParseDuration(v); err != nil && !times[name].IsZero() {
+			v = times[name].Format(time.RFC3339Nano)
+		}
+		if v != "" && name != "partial" {
 			parts = append(parts, "--"+name+" "+format.Shell(v))
 		}
 	}
@@ -174,14 +179,14 @@ type logPage struct {
 func newLogPage(path string, f *filter, names ...string) logPage {
 	p := logPage{
 		Path:     path,
-		Search:   f.values.Get("text"),
+		Search:   f.given.Get("text"),
 		Keep:     map[string]string{},
 		Back:     f.urlWith(path, "", ""),
 		Newest:   f.query.Before == 0,
 		Filtered: len(f.values) > 0,
 	}
 
-	for name, values := range f.values {
+	for name, values := range f.given {
 		if name != "text" {
 			p.Keep[name] = values[0]
 		}
@@ -206,6 +211,13 @@ type facet struct {
 	Title   string // or the selected value
 	On      bool
 	Choices []choice
+	Range   *dateRange // only for the period
+}
+
+// dateRange is a form for both ends of a period.
+type dateRange struct {
+	Path, Since, Until string
+	Keep               url.Values // the other filters
 }
 
 // facet returns the menu of a filter. The links of the choices come as values of that filter.
@@ -253,6 +265,18 @@ func (f *filter) scopeFacet(path string) facet {
 }
 
 func (f *filter) periodFacet(path string) facet {
-	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"},
+	menu := f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"},
 		choice{Text: "Past 7 days", Link: "7d"}, choice{Text: "Past 30 days", Link: "30d"})
+
+	// A relative time would change the form each minute.
+	field := func(name string, at time.Time) string {
+		if _, err := format.ParseDuration(f.values.Get(name)); err == nil || at.IsZero() {
+			return ""
+		}
+		return at.In(f.zone).Format("2006-01-02T15:04")
+	}
+	menu.Range = &dateRange{path, field("since", f.query.Since), field("until", f.query.Until), maps.Clone(f.values)}
+	menu.Range.Keep.Del("since")
+	menu.Range.Keep.Del("until")
+	return menu
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -66,6 +67,10 @@ type tally struct {
 	Approved                        series       // the part of Allowed that a rule asked about
 	Flagged                         series       // all that a rule or a gate has decided, or that were not evaluated
 	Tried                           series       // calls that the rule would have decided while it was in audit mode
+
+	Listed     int64  // the calls of the week that a rule has matched, also if another has decided them
+	IsComplete bool   // otherwise, Listed is only a lower bound
+	Link       string // to the calls of the week
 }
 
 // Decided returns the calls that a rule has decided, or would have in audit mode.
@@ -141,7 +146,7 @@ func (m tallies) addToRules(c *wire.CallCount, day int) {
 
 func (m tallies) sorted() []*tally {
 	return slices.SortedFunc(maps.Values(m), func(a, b *tally) int {
-		return cmp.Or(cmp.Compare(b.Decided().Week(), a.Decided().Week()),
+		return cmp.Or(cmp.Compare(b.Listed, a.Listed), cmp.Compare(b.Decided().Week(), a.Decided().Week()),
 			cmp.Compare(b.Decided().Before(), a.Decided().Before()), cmp.Compare(a.Name, b.Name))
 	})
 }
@@ -217,14 +222,49 @@ func (p *governancePage) countCalls(req *request, rules, agents tallies) error {
 		p.All.add(&c, day)
 	}
 
-	// Each score is measured in other calls, so the week's averages do not follow from those of its hours.
 	since := first.Add(daysOfWeek * oneDay)
+	inWeek := filter{values: url.Values{"since": {since.Format(time.RFC3339)}}}
+	p.All.Link = inWeek.urlWith("/calls", "", "")
+	for name, agent := range agents {
+		agent.Link = inWeek.urlWith("/calls", "agent", name)
+	}
+	for name, rule := range rules {
+		rule.Link, rule.Listed = inWeek.urlWith("/calls", "rule", name), rule.Decided().Week()
+	}
+	if err := countMatches(req, rules.sorted(), since); err != nil {
+		return err
+	}
+
+	// Each score is measured in other calls, so the week's averages do not follow from those of its hours.
 	week, err1 := req.calls.Scores(req.Context(), since, req.now, (daysOfWeek+1)*oneDay)
 	hours, err2 := req.calls.Scores(req.Context(), since, req.now, time.Hour)
 	if len(week) > 0 {
 		p.Scores = scoresOf(&week[0], hours)
 	}
 	return cmp.Or(err1, err2)
+}
+
+// countMatches counts the calls that the link of each rule lists. The counts by day have a call only under the rule that
+// has decided it. An agent can make up any number of names, so only the active rules have no limit.
+func countMatches(req *request, rules []*tally, since time.Time) error {
+	for i, rule := range rules {
+		if rule.Rule == nil && i >= rowsMax {
+			continue
+		}
+		found, err := req.calls.Agents(req.Context(), wire.CallQuery{Rule: rule.Name, Since: since})
+		if err != nil {
+			return err
+		}
+
+		var calls int64
+		for _, agent := range found.Agents {
+			calls += agent.Calls
+		}
+		if rule.IsComplete = found.Complete; found.Complete || calls > rule.Listed {
+			rule.Listed = calls
+		}
+	}
+	return nil
 }
 
 // score is an average over the calls of a week in which it was measured.

@@ -96,7 +96,13 @@ func choicesOf(all string, counts map[string]int64) []choice {
 
 // countProofs adds the numbers of the headline and of the gates.
 func (h *Handler) countProofs(req *request, filters *filter, page *callsPage) error {
+	// The node counts whole slots, so a number would not be the length of its list.
 	since, until := filters.period(req.now)
+	if !since.Truncate(slotOfBar).Equal(since) || !filters.query.Until.Truncate(slotOfBar).Equal(filters.query.Until) {
+		page.Say = &summary{Lead: "Showing the ledger of region " + req.state.Region + "."}
+		return nil
+	}
+
 	counts, err := h.cfg.Region.GateCounts(req.Context(), since, until, stepOf(until.Sub(since)))
 	if err != nil {
 		return err

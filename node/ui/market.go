@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/ui/theme"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -30,6 +31,8 @@ type marketPage struct {
 	Charts       []giniChart
 	Zone         *time.Location
 	Flags        string // options with which a command reaches this node
+
+	unpaid []int64 // numbers of licenses
 }
 
 type giniChart struct {
@@ -67,6 +70,14 @@ func (h *Handler) showMarket(req *request) (*content, error) {
 	page.Epochs, errs[2] = region.Epochs(ctx, max(0, before), marketRows)
 	network, errs[3] = region.Samples(ctx)
 	if err := errors.Join(errs[:]...); err != nil {
+		return nil, err
+	}
+
+	all, err := operate.ReadLicenses(ctx, region)
+	if err == nil {
+		page.unpaid, err = operate.UnpaidLicenses(ctx, region, all, req.now.UnixMilli())
+	}
+	if err != nil {
 		return nil, err
 	}
 
@@ -129,12 +140,21 @@ func (p *marketPage) addChart(title, text, form string, points []theme.Point) {
 	p.Charts = append(p.Charts, giniChart{c, title, text + " The dashed line is the target."})
 }
 
-// Credits formats micro-credits, rounded to hundredths of a credit.
-func (*marketPage) Credits(micro int64) string { return formatCredits(micro) }
+// Credits formats an amount that somebody has set.
+func (*marketPage) Credits(micro int64) string { return market.FormatCredits(micro) }
 
-func formatCredits(micro int64) string {
-	cents := (micro + market.Credit/200) / (market.Credit / 100)
-	return fmt.Sprintf("%s.%02d", formatNumber(cents/100), cents%100)
+// Rounded formats an amount that tax has given more decimal places.
+func (*marketPage) Rounded(micro int64) string { return market.FormatRounded(micro) }
+
+// Expiry says until when a license is held.
+func (p *marketPage) Expiry(license wire.License) string {
+	switch {
+	case slices.Contains(p.unpaid, license.Number):
+		return "unpaid"
+	case !time.Now().Before(license.Lapses.Time()):
+		return "expired"
+	}
+	return p.When(license.Lapses)
 }
 
 // Share formats a coefficient in millionths.

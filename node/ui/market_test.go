@@ -63,13 +63,13 @@ func TestMarketPage(t *testing.T) {
 	}
 	text := s.get("/market", http.StatusOK)
 	expectWords(t, text, "2 owners hold licenses. The Gini coefficient is 0.423, above the target of 0.350", "less than their floor",
-		"gpu 26 of 64 2.00 0.423", "acme-agent 2 0 for sale",
-		"acme 1 gpu 10.00 0.50", "acme 24 gpu floor: 21 240.00", "The dashed line is the target.")
+		"gpu 26 of 64 2 0.423", "acme-agent 2 0 for sale",
+		"acme 1 gpu 10 0.5", "acme 24 gpu floor: 21 240", "The dashed line is the target.")
 	const next = "/market?from=24"
-	if strings.Contains(withoutTags(text), "hooli 2 gpu 160.00") || !strings.Contains(text, next) {
+	if strings.Contains(withoutTags(text), "hooli 2 gpu 160") || !strings.Contains(text, next) {
 		t.Errorf("the first page has the last license, or no link to %s:\n%s", next, text)
 	}
-	expectWords(t, s.get(next, http.StatusOK), "hooli 2 gpu 160.00 8.00", "First page")
+	expectWords(t, s.get(next, http.StatusOK), "hooli 2 gpu 160 8", "First page")
 	check.Eventually(t, check.Patience, "a sample has the Gini coefficient", func() bool {
 		network, err := c.Samples(t.Context())
 		return err == nil && len(network.Samples) > 0 && network.Samples[0].Gini != nil && len(network.Regions) == 0
@@ -88,7 +88,7 @@ func TestMarketPage(t *testing.T) {
 			{Time: m.LogTime - 2*hour, Gini: 200_000},
 		}},
 	}).get("/market", http.StatusOK)
-	expectWords(t, text, "<script> none 100.00 2.50", "3.00 4.10 1.03 each 0.350 4")
+	expectWords(t, text, "<script> none 100 2.5", "3 4.1 1.02 each 0.350 4")
 	for _, want := range []string{
 		"past hour: from 0.700 to 0.423", "by settlement: from 0.200 to 0.350", "/market?before=2",
 	} {

@@ -71,7 +71,7 @@ type Config struct {
 	// RegionPort returns the port on this host with the pages of another region, or "". It may be nil.
 	RegionPort func(region string) string
 	// LogFlags contains the options with which `bizra log` lists the same calls, such as "--node http://10.0.0.7:8420".
-	// If it is empty and Calls is nil, the pages use the address in the request.
+	// If it is empty and Calls is nil, the pages use the address in the request, unless the visitor has signed in.
 	LogFlags string
 	// Document is the path of the federation document on the user's machine, if known.
 	Document string
@@ -92,6 +92,8 @@ type Handler struct {
 	region  statusCache
 	tries   passphraseLimiter
 	badge   atomic.Pointer[badge]
+
+	confirmations confirmations
 }
 
 // Paths returns the patterns for a [http.ServeMux].
@@ -120,31 +122,34 @@ func New(cfg Config) (*Handler, error) {
 		mux:    http.NewServeMux(),
 		pages:  map[string]*template.Template{},
 		region: statusCache{region: cmp.Or(cfg.Status, cfg.Region)},
+
+		confirmations: confirmations{byKey: map[string]confirmation{}},
 	}
 
 	handler.parseTemplates()
 
 	for pattern, v := range map[string]view{
-		"GET /{$}":            handler.showHome,
-		"GET /ledger":         handler.showLedger,
-		"GET /ledger/{id}":    handler.showLedger,
-		"GET /calls":          handler.showCalls,
-		"GET /calls/{id}":     handler.showCalls,
-		"GET /approvals":      handler.showApprovals,
-		"GET /approvals/{id}": handler.showApprovals,
-		"GET /network":        handler.showNetwork,
-		"GET /sessions":       handler.showSessions,
-		"GET /sessions/{id}":  handler.showSession,
-		"GET /governance":     handler.showGovernance,
-		"GET /agents":         handler.showAgents,
-		"GET /market":         handler.showMarket,
-		"GET /models":         handler.showModels,
-		"GET /memory":         handler.showMemory,
-		"GET /memory/{id}":    handler.showMemory,
-		"POST /memory":        handler.showMemory,
-		"POST /memory/{id}":   handler.showMemory,
-		"GET /verify":         handler.showVerify,
-		"GET /":               func(*request) (*content, error) { return nil, errNoPage },
+		"GET /{$}":                handler.showHome,
+		"GET /ledger":             handler.showLedger,
+		"GET /ledger/{id}":        handler.showLedger,
+		"GET /calls":              handler.showCalls,
+		"GET /calls/{id}":         handler.showCalls,
+		"GET /approvals":          handler.showApprovals,
+		"GET /approvals/{id}":     handler.showApprovals,
+		"GET /network":            handler.showNetwork,
+		"GET /sessions":           handler.showSessions,
+		"GET /sessions/{id}":      handler.showSession,
+		"GET /governance":         handler.showGovernance,
+		"GET /agents":             handler.showAgents,
+		"GET /market":             handler.showMarket,
+		"GET /models":             handler.showModels,
+		"GET /memory":             handler.showMemory,
+		"GET /memory/{id}":        handler.showMemory,
+		"GET /memory/{id}/forget": handler.showMemory, // for the stream of a page with an error
+		"POST /memory":            handler.showMemory,
+		"POST /memory/{id}":       handler.showMemory,
+		"GET /verify":             handler.showVerify,
+		"GET /":                   func(*request) (*content, error) { return nil, errNoPage },
 	} {
 		handler.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { handler.serve(w, r, v) })
 	}
@@ -182,7 +187,8 @@ func (h *Handler) parseTemplates() {
 	own, _ := fs.Glob(files, "templates/*.html")
 	funcs := template.FuncMap{
 		"prose":         splitProse,
-		"split":         splitCommand,
+		"split":         splitValue,
+		"directions":    splitDirections,
 		"number":        formatNumber,
 		"count":         formatCount,
 		"capital":       format.Capitalize,
@@ -264,7 +270,8 @@ type frame struct {
 	Page, Title, Version, Place string
 	Regions                     []choice // the other ones
 	Menu                        menu
-	Offset                      int // of the time zone, in minutes
+	IsUnavailable               bool // the content only says why it is missing for now
+	Offset                      int  // of the time zone, in minutes
 	Waiting                     badge
 	SignedIn                    bool
 	Findings                    []wire.Finding
@@ -288,7 +295,11 @@ func (h *Handler) newRequest(r *http.Request) *request {
 	if req.calls != nil {
 		return req
 	}
-	if req.logFlags == "" {
+
+	// A command with a URL would not use the login that such a visitor needs.
+	if isSignedIn := h.cfg.SignedIn != nil && h.cfg.SignedIn(r); req.logFlags == "" && isSignedIn {
+		req.logFlags = "--context " + format.Shell(req.state.Federation+"/"+req.state.Region)
+	} else if req.logFlags == "" {
 		req.logFlags = "--node " + format.Shell(addressOf(r))
 	}
 
@@ -323,10 +334,9 @@ func zoneOf(r *http.Request) *time.Location {
 // serve sends a page, or a stream of its changes.
 func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
 	if r.Header.Get("Accept") == wire.MediaEvents {
-		// The list of agents needs too many requests to be made again and again. This status ends a browser's attempts.
+		// The list of agents needs too many requests to be made again and again.
 		if r.URL.Path == "/agents" {
-			w.WriteHeader(http.StatusNoContent)
-			return
+			v = nil
 		}
 		h.streamPage(w, r, v)
 		return
@@ -367,6 +377,8 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 
 	f := &frame{Page: shown.page, Title: shown.title, Version: h.version, Menu: buildMenu(shown.page), Data: shown.data}
 	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
+
+	f.IsUnavailable = shown.status >= http.StatusInternalServerError
 
 	_, offset := req.now.Zone()
 	f.Offset = offset / 60

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -52,7 +53,7 @@ func (h *Handler) callPanel(req *request, id string, filters *filter) (*panel, e
 	if err != nil {
 		return nil, err
 	}
-	shown.Back = filters.urlWith("/calls", "", "")
+	shown.Back = filters.urlWith("/calls", "before", req.URL.Query().Get("before"))
 
 	// The panel does without the receipt if the region does not respond. The log of a workstation may also have calls
 	// of an earlier ledger, about which this region's certificates say nothing.
@@ -71,7 +72,7 @@ func (h *Handler) newCallPanel(req *request, call *wire.Call, filters *filter) (
 	shown.Pieces = splitCommand(describe.Command(call, 0), call.Part)
 	shown.addCallFacts(call, h.sessionLink(req, call.Session), req.now)
 	if call.Approve != "" && h.cfg.Approvals != nil {
-		shown.Approve = "/approvals#" + call.Approve
+		shown.Approve = "/approvals/" + call.Approve
 	}
 
 	// An agent can view its own entries, but not the list of calls.
@@ -193,8 +194,8 @@ func (p *panel) addEntryFacts(entry *wire.Entry, sessionLink string) {
 		addFact(&p.Facts, "follows", "entry "+ended, "/ledger/"+ended)
 	}
 	if trade := receipt.Market; trade != nil {
-		addFact(&p.Facts, "paid", formatCredits(trade.Paid)+" credits, and "+formatCredits(trade.Tax)+" in tax",
-			"/market")
+		addFact(&p.Facts, "paid",
+			market.FormatCredits(trade.Paid)+" credits, and "+market.FormatRounded(trade.Tax)+" in tax", "/market")
 	}
 
 	addFact(&p.Details, describe.FactSession, entry.Session, sessionLink)

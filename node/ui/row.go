@@ -76,7 +76,7 @@ func (q *request) callRow(call *wire.Call, filters *filter) row {
 	shown := row{
 		ID:        call.ID,
 		Time:      q.formatTime(call.At),
-		Link:      filters.urlWith("/calls/"+call.ID, "", ""),
+		Link:      filters.urlWith("/calls/"+call.ID, "before", q.URL.Query().Get("before")),
 		Agent:     describe.Agent(call),
 		Place:     call.Person,
 		Line:      lineOf(call),

@@ -58,7 +58,7 @@ func layersOf(rules []*tally) (layers []*layerView, others []*tally) {
 
 // collapseQuietRules moves the rules without calls of a long layer to Quiet. They are the last ones.
 func (l *layerView) collapseQuietRules() {
-	first := slices.IndexFunc(l.Rules, func(t *tally) bool { return t.Decided() == series{} })
+	first := slices.IndexFunc(l.Rules, func(t *tally) bool { return t.Listed == 0 && t.Decided() == series{} })
 	if first >= 0 && len(l.Rules) > unfoldedRulesMax {
 		l.Quiet = l.Rules[first:]
 		l.Rules = l.Rules[:first]

@@ -18,7 +18,8 @@ const (
 	retryMillis  = 2000
 )
 
-// streamPage sends the page each time it changes, until the browser closes the stream.
+// streamPage sends the page each time it changes, until the browser closes the stream. In between, it sends beats, by
+// which the browser notices a frozen node. If v is nil, it sends only those.
 func (h *Handler) streamPage(w http.ResponseWriter, r *http.Request, v view) {
 	to := http.NewResponseController(w)
 	w.Header().Set("Content-Type", wire.MediaEvents)
@@ -33,24 +34,17 @@ func (h *Handler) streamPage(w http.ResponseWriter, r *http.Request, v view) {
 
 	err := send(fmt.Appendf(nil, "retry: %d\n\n", retryMillis))
 	var sent []byte
-	next := pollInterval
-	beat := time.Now()
-	for err == nil && periodic.Sleep(r.Context(), next) == nil {
-		began := time.Now()
-		text, status := h.render(r, v)
-		next = min(max(pollInterval, restTimes*time.Since(began)), wire.HeartbeatInterval)
-
-		// An open page must also learn that its node can no longer provide the content.
-		isShown := status == http.StatusOK || status == http.StatusServiceUnavailable
-		switch {
-		case isShown && !bytes.Equal(text, sent):
-			sent = text
-			beat = time.Now()
-			err = send(encodeEvent(text))
-		case time.Since(beat) >= wire.HeartbeatInterval-pollInterval:
-			beat = time.Now()
-			err = send([]byte(":\n\n"))
+	var due time.Time
+	for err == nil && periodic.Sleep(r.Context(), pollInterval) == nil {
+		event := []byte("event: beat\ndata:\n\n")
+		if began := time.Now(); v != nil && began.After(due) {
+			text, _ := h.render(r, v) // an open page must also learn that its node cannot provide the content
+			due = time.Now().Add(min(restTimes*time.Since(began), wire.HeartbeatInterval) - pollInterval)
+			if !bytes.Equal(text, sent) {
+				sent, event = text, encodeEvent(text)
+			}
 		}
+		err = send(event)
 	}
 }
 

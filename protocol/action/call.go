@@ -1,12 +1,16 @@
 package action
 
 import (
+	"encoding/json"
+	"fmt"
 	"math"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf16"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -23,20 +27,92 @@ func Word(text string) string {
 	if plainWord.MatchString(text) && text != "true" && text != "false" && text != "null" {
 		return text
 	}
-	return strconv.Quote(text)
+	return quote(text)
 }
 
-// stringOrExponent matches strings too, in order to skip them.
+var quoteEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+
+// quote is [strconv.Quote], but escapes the characters that [format.Reveal] marks.
+func quote(text string) string {
+	escape := func(r rune) string { return strings.Trim(strconv.QuoteRuneToASCII(r), "'") }
+	return `"` + format.Reveal(quoteEscaper.Replace(text), escape) + `"`
+}
+
+// requoteJSON returns a JSON string in which only those characters are escaped.
+func requoteJSON(token string) string {
+	var text string
+	if !strings.Contains(token, `\u`) || json.Unmarshal([]byte(token), &text) != nil {
+		return token
+	}
+	return `"` + format.Reveal(quoteEscaper.Replace(text), EscapeInJSON) + `"`
+}
+
+// EscapeInJSON returns the escape of a character in a JSON string.
+func EscapeInJSON(r rune) (escaped string) {
+	if r == '\n' {
+		return `\n`
+	}
+	for _, unit := range utf16.Encode([]rune{r}) {
+		escaped += fmt.Sprintf(`\u%04x`, unit)
+	}
+	return escaped
+}
+
+var amountName = regexp.MustCompile(`(?i)amount|total|price`)
+
+// IsAmount reports whether an argument's name suggests a sum of money, which must stay in view.
+func IsAmount(name string) bool { return amountName.MatchString(name) }
+
+// Arguments returns the fields of an input in the order for display: amounts first.
+func Arguments(input pci.Value) []pci.Field {
+	var amounts, others []pci.Field
+	for _, field := range input.Fields() {
+		if isAmountField(field) {
+			amounts = append(amounts, field)
+		} else {
+			others = append(others, field)
+		}
+	}
+	return append(amounts, others...)
+}
+
+// NestedAmounts returns the first amounts within an argument that is a long object, with their paths as names. They go
+// before the arguments wherever those may be cut.
+func NestedAmounts(argument pci.Field) (found []pci.Field) {
+	const shortBytesMax, amountsMax = 40, 3
+
+	var visit func(parent pci.Field)
+	visit = func(parent pci.Field) {
+		for _, field := range parent.Value.Fields() {
+			inner := pci.Field{Name: parent.Name + "." + field.Name, Value: field.Value}
+			if isAmountField(field) && len(found) < amountsMax {
+				found = append(found, inner)
+			}
+			visit(inner)
+		}
+	}
+
+	if argument.Value.Kind() == pci.ObjectKind && len(argument.Value.Canonical()) > shortBytesMax {
+		visit(argument)
+	}
+	return found
+}
+
+func isAmountField(field pci.Field) bool {
+	return IsAmount(field.Name) && field.Value.Kind() != pci.ObjectKind && field.Value.Kind() != pci.ArrayKind
+}
+
+// stringOrExponent matches the tokens that [PlainJSON] rewrites.
 var stringOrExponent = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[0-9][0-9.]*[eE][-+]?[0-9]+`)
 
-// PlainJSON returns the JSON of a value without misleading exponents. A person would read 19.990000000000000e3 as
-// 19.99. Only a number with very many zeros keeps one, after as few digits as possible.
+// PlainJSON returns the JSON of a value with readable strings, and without misleading exponents. A person would read
+// 19.990000000000000e3 as 19.99. Only a number with very many zeros keeps one, after as few digits as possible.
 func PlainJSON(value pci.Value) string {
 	const digitsMax = 40
 	return stringOrExponent.ReplaceAllStringFunc(value.Canonical(), func(token string) string {
 		number, err := strconv.ParseFloat(token, 64)
 		if err != nil { // the token is a string
-			return token
+			return requoteJSON(token)
 		}
 
 		if plain := strconv.FormatFloat(number, 'f', -1, 64); len(plain) <= digitsMax {
@@ -73,15 +149,25 @@ func FormatCall(tool, input string, valueBytesMax int) string {
 	case input == "":
 		return line
 	case err != nil:
-		return line + " " + strconv.Quote(truncate(input))
+		return line + " " + quote(truncate(input))
 	case command != "":
-		return line + " " + strconv.Quote(truncate(command))
+		return line + " " + quote(truncate(command))
 	case parsed.Kind() != pci.ObjectKind:
 		return line + " " + formatValue(parsed)
 	}
 
+	arguments := Arguments(parsed)
+	if valueBytesMax > 0 {
+		var nested []pci.Field
+		for _, argument := range arguments {
+			nested = append(nested, NestedAmounts(argument)...)
+		}
+		amounts := slices.IndexFunc(arguments, func(field pci.Field) bool { return !isAmountField(field) })
+		arguments = slices.Insert(arguments, max(amounts, 0), nested...)
+	}
+
 	words := []string{line}
-	for _, argument := range parsed.Fields() {
+	for _, argument := range arguments {
 		words = append(words, Word(truncate(argument.Name))+"="+formatValue(argument.Value))
 	}
 	return strings.Join(words, " ")

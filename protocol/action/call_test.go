@@ -56,3 +56,11 @@ func TestCommandOf_HidesNoToolOrArgument(t *testing.T) {
 		}
 	}
 }
+
+func TestFormatCall_ShowsNestedAmountFirst(t *testing.T) {
+	const params = `{"charge":"ch_3MtwBwLkdIwHu7ix28a3tqPa","total_amount":9000000}`
+	want := "refund params.total_amount=9000000 params=" + params
+	if got := action.FormatCall("refund", `{"params":`+params+`}`, action.ValueBytesMax); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

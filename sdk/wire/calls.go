@@ -3,7 +3,9 @@ package wire
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
@@ -262,6 +264,24 @@ type CallPage struct {
 
 	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index is behind the ledger
 	FirstEntry int64     `json:"first_entry,omitempty"` // first available entry, if earlier ones were pruned
+}
+
+// Results returns the values of [CallQuery.Result].
+func Results() []string {
+	return []string{ResultDone, ResultFailed, ResultReturned, ResultRefused, ResultBlocked}
+}
+
+// CheckOutcome fails if the query has a misspelled verdict or result, which would match no call.
+func (q *CallQuery) CheckOutcome() error {
+	for verdict := range strings.SplitSeq(q.Verdict, ",") {
+		if q.Verdict != "" && !outcome.Verdict(verdict).Valid() {
+			return fmt.Errorf("unknown verdict %.40q: must be one of %s", verdict, strings.Join(outcome.Verdicts(), ", "))
+		}
+	}
+	if q.Result != "" && !slices.Contains(Results(), q.Result) {
+		return fmt.Errorf("unknown result %.40q: must be one of %s", q.Result, strings.Join(Results(), ", "))
+	}
+	return nil
 }
 
 // PartialCallsMax limits [CallPage.PartialCalls].

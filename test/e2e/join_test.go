@@ -29,9 +29,10 @@ import (
 
 // backgroundCommand is a command line of bizra that keeps running, as in a user's second terminal.
 type backgroundCommand struct {
-	t      *testing.T
-	output string // path
-	stop   func()
+	t       *testing.T
+	output  string // path
+	stop    func()
+	process *os.Process
 }
 
 // startCommand starts a command with a user's home in dir.
@@ -51,7 +52,7 @@ func startCommand(t *testing.T, dir string, args ...string) *backgroundCommand {
 		t.Fatal(err)
 	}
 
-	p := &backgroundCommand{t, out.Name(), sync.OnceFunc(func() { _, _ = c.Process.Signal(os.Interrupt), c.Wait() })}
+	p := &backgroundCommand{t, out.Name(), sync.OnceFunc(func() { _, _ = c.Process.Signal(os.Interrupt), c.Wait() }), c.Process}
 	t.Cleanup(p.stop)
 	return p
 }

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +20,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/dev"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -181,6 +183,72 @@ func TestPages_Newcomer(t *testing.T) {
 	address := startCommand(t, os.Getenv("BIZRA_HOME"), "ui", "--no-browser").await(`Open (\S+)\n`)
 	browse(t, map[string]any{"task": "newcomer", "openPort": openPort, "address": address}, nil)
 	refund(allowed)
+}
+
+// TestPages_Inbox: an approver reads odd arguments, pages through a flood, and compares the counts with the log.
+func TestPages_Inbox(t *testing.T) {
+	program := builtPrograms(t).bizra
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("BIZRA_HOME", filepath.Join(home, ".bizra"))
+	startCommand(t, os.Getenv("BIZRA_HOME"), "dev", "--http", "127.0.0.1:0", "--regions", "1", "--voters", "1").await(`(is up)`)
+
+	pending := 0
+	hold := func(args string) {
+		pending++
+		if out, errOut, code := Run(t, "", program, "session", "step", fmt.Sprint("s", pending), "--tool", "refund", "--args", args, "--ask"); code != 3 {
+			t.Fatalf("refund %s: exit %d\n%s%s", args, code, out, errOut)
+		}
+	}
+	for i := range 30 {
+		hold(fmt.Sprintf(`{"amount":%d}`, 200+i))
+	}
+	hold(`{"amount":7,"\u05d3\u05e0\u05d4":10,"\u05e8\u05d5\u05df":9123}`)
+	hold(`{"charge":"ch_3MtwBwLkdIwHu7ix28a3tqPa","currency":"usd","customer":{"name":"José Müller","kana":"山田"},"to":"Ann Lee\u034f",` +
+		`"destination_account_of_the_connected_merchant":"DE89370400440532013000","payment_intent_id":"pi_3MtwBwLkdIwHu7ix28a3tqPa",` +
+		`"total_amount_in_cents":9000000}`)
+
+	browse(t, map[string]any{
+		"task": "inbox", "pending": pending, "address": startCommand(t, os.Getenv("BIZRA_HOME"), "ui", "--no-browser").await(`Open (\S+)\n`),
+		"env": map[string]string{"HOME": home, "PATH": filepath.Dir(program) + ":/usr/bin:/bin"},
+	}, func(string) { hold(`{"amount":999}`) })
+}
+
+// TestPages_Outage: a reader keeps a page open while its node freezes, dies and returns, and then signs out.
+func TestPages_Outage(t *testing.T) {
+	r := Bootstrap(t, Options{Voters: 1, Closed: true})
+	voter := r.Voters[0]
+	token := r.MustBizra("access", "token", "--node", voter.Socket(), "--operator-key", r.Operator, "--name", "ada", "--role", "reader")
+
+	task := map[string]any{"task": "outage", "hasOutage": true, "address": voter.Ready.HTTP, "token": strings.TrimSpace(token)}
+	browse(t, task, func(cue string) {
+		switch cue {
+		case "freeze":
+			check.NoError(t, voter.Process().Pause())
+		case "thaw":
+			check.NoError(t, voter.Process().Resume())
+		case "kill":
+			voter.Kill()
+		default:
+			voter.Start()
+		}
+	})
+}
+
+// TestPages_Orphan: the node dies under an open page of `bizra ui`.
+func TestPages_Orphan(t *testing.T) {
+	program := builtPrograms(t).bizra
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("BIZRA_HOME", filepath.Join(home, ".bizra"))
+	region := startCommand(t, os.Getenv("BIZRA_HOME"), "dev", "--http", "127.0.0.1:0", "--regions", "1", "--voters", "1")
+	region.await(`(is up)`)
+	Run(t, "", program, "session", "step", "s", "--tool", "refund", "--args", `{"amount":900}`, "--ask")
+
+	address := startCommand(t, os.Getenv("BIZRA_HOME"), "ui", "--no-browser").await(`Open (\S+)\n`)
+	browse(t, map[string]any{"task": "orphan", "hasOutage": true, "address": address}, func(string) {
+		check.NoError(t, region.process.Kill())
+	})
 }
 
 // TestPages_Federation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node

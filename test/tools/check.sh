@@ -197,7 +197,8 @@ hsm) ## Sign checkpoints, a federation document and voter changes with keys in a
 	;;
 browser) ## Test the web UI in a browser: filter, step through a session, approve a call, find a denial, join a node, kill a leader (requires chromium and npm)
 	test/tools/browser.sh
-	exactly 'TestPages_Workstation TestPages_Approver TestPages_Dev TestPages_Newcomer TestPages_Federation TestPages_Simulator' -tags browser ./test/e2e
+	exactly 'TestPages_Inbox TestPages_Outage TestPages_Orphan TestPages_Workstation TestPages_Approver TestPages_Dev TestPages_Newcomer TestPages_Federation TestPages_Simulator' -tags browser ./test/e2e
+	"$GO" test -C test/e2e/services -vet off -count=1 -tags browser -run '^TestOIDCLogin_InBrowserBehindTLS$' .
 	;;
 screenshots) ## Regenerate the web UI screenshots in docs/images (requires chromium and npm)
 	test/tools/browser.sh

@@ -35,7 +35,7 @@ const (
 	tokenFormMax   = 4 << 10     // bytes
 	cookiePlain    = "bizra-session"
 	cookieSecure   = "__Host-bizra-session" // browsers accept it only over TLS, and only from this host
-	cookieLogin    = "bizra-login"
+	cookieLogin    = "bizra-login-"         // and the state, because each tab has its own
 )
 
 //go:embed login.html
@@ -85,8 +85,8 @@ func (l *LoginHandler) renderLoginPage(w http.ResponseWriter, r *http.Request, s
 			"frame-ancestors 'none'")
 	w.WriteHeader(status)
 	data := struct {
-		Next, Fault, Issuer string
-	}{Next: safeNextPath(r.FormValue("next")), Fault: fault}
+		Next, Fault, Issuer, Host string
+	}{Next: safeNextPath(r.FormValue("next")), Fault: fault, Host: r.Host}
 	if p := l.control.provider; p != nil {
 		data.Issuer = p.Issuer
 	}
@@ -124,7 +124,8 @@ func (l *LoginHandler) startSession(
 		return
 	}
 
-	l.setCookie(w, r, l.sessionCookie(r), text, valid)
+	l.control.signOut(r) // or another window's stream would outlive the next sign-out with the former cookie
+	l.setCookie(w, r, l.control.sessionCookieName(r), text, valid)
 	http.Redirect(w, r, safeNextPath(next), http.StatusSeeOther) //nolint:gosec // safeNextPath returns only paths of this host
 }
 
@@ -134,8 +135,8 @@ func (c *SSO) usesTLS(r *http.Request) bool {
 	return r.TLS != nil || behindTLSProxy
 }
 
-func (l *LoginHandler) sessionCookie(r *http.Request) string {
-	if l.control.usesTLS(r) {
+func (c *SSO) sessionCookieName(r *http.Request) string {
+	if c.usesTLS(r) {
 		return cookieSecure
 	}
 	return cookiePlain
@@ -161,25 +162,21 @@ func (c *SSO) SessionOf(r *http.Request) string {
 		return ""
 	}
 
-	name := cookiePlain
-	if c.usesTLS(r) {
-		name = cookieSecure
-	}
-
-	cookie, err := r.Cookie(name)
-	if err != nil {
+	cookie := c.sessionCookieOf(r)
+	if cookie == "" || c.HasSignedOut(r) {
 		return ""
 	}
 
 	var token string
-	if c.cookieCipher().decrypt(purposeToken, cookie.Value, &token) == nil {
+	if c.cookieCipher().decrypt(purposeToken, cookie, &token) == nil {
 		return token
 	}
-	return cookie.Value
+	return cookie
 }
 
 func (l *LoginHandler) logout(w http.ResponseWriter, r *http.Request) {
-	l.setCookie(w, r, l.sessionCookie(r), "", -time.Second)
+	l.control.signOut(r)
+	l.setCookie(w, r, l.control.sessionCookieName(r), "", -time.Second)
 	http.Redirect(w, r, LoginPath, http.StatusSeeOther)
 }
 
@@ -205,7 +202,7 @@ func (l *LoginHandler) redirectToProvider(w http.ResponseWriter, r *http.Request
 		return
 	}
 
-	l.setCookie(w, r, cookieLogin, text, loginTimeout)
+	l.setCookie(w, r, cookieLogin+in.State, text, loginTimeout)
 	oauth := l.oauthConfig(r, d)
 	target := oauth.AuthCodeURL(in.State, oidc.Nonce(in.Nonce), oauth2.S256ChallengeOption(in.Verifier))
 	http.Redirect(w, r, target, http.StatusSeeOther) //nolint:gosec // to the provider
@@ -226,8 +223,15 @@ func (l *LoginHandler) oauthConfig(r *http.Request, d *providerMetadata) oauth2.
 
 // handleCallback handles the browser's return from the provider. It exchanges the code in the request for a token.
 func (l *LoginHandler) handleCallback(w http.ResponseWriter, r *http.Request) {
-	id, next, err := l.exchangeCode(r)
-	l.setCookie(w, r, cookieLogin, "", -time.Second)
+	// The state must be in a cookie of this browser, so that nobody can have another person finish a login.
+	var in login
+	if cookie, err := r.Cookie(cookieLogin + r.FormValue("state")); err == nil {
+		_ = l.control.provider.cookies.decrypt(purposeLogin, cookie.Value, &in) // without a state, the exchange fails
+		l.setCookie(w, r, cookie.Name, "", -time.Second)
+	}
+	r.Form.Set("next", in.Next) // for another attempt
+
+	id, err := l.exchangeCode(r, &in)
 	if errors.Is(err, ErrProvider) {
 		l.renderLoginPage(w, r, http.StatusServiceUnavailable,
 			fmt.Sprintf("Sign-in failed: %v. Try again later, or use a token.", err))
@@ -248,32 +252,26 @@ func (l *LoginHandler) handleCallback(w http.ResponseWriter, r *http.Request) {
 			fmt.Sprintf("%s has no role in this region. Ask an operator to assign one.", id.Name))
 		return
 	}
-	l.startSession(w, r, purposeSession, id, next)
+	l.startSession(w, r, purposeSession, id, in.Next)
 }
 
-// exchangeCode trades the code in the provider's callback for a session, and returns the page where the login began.
+// exchangeCode trades the code in the provider's callback for a session.
 // The error matches [ErrProvider] if the provider failed, as opposed to refusing the login.
-func (l *LoginHandler) exchangeCode(r *http.Request) (id session, next string, err error) {
+func (l *LoginHandler) exchangeCode(r *http.Request, in *login) (id session, err error) {
 	endpoints, err := l.control.provider.discover(r.Context())
 	if err != nil {
-		return id, "", err
+		return id, err
 	}
 
-	// The state must be the one in this browser's cookie, so that nobody can have another person finish a login.
-	var in login
-	cookie, err := r.Cookie(cookieLogin)
-	if err == nil {
-		err = l.control.provider.cookies.decrypt(purposeLogin, cookie.Value, &in)
-	}
-	if err != nil || r.FormValue("state") != in.State {
-		return id, "", errors.New("this login was started in another browser or more than ten minutes ago")
+	if in.State == "" || r.FormValue("state") != in.State {
+		return id, errors.New("this login was started in another browser or more than ten minutes ago")
 	}
 
 	if fault := r.FormValue("error"); fault == "server_error" || fault == "temporarily_unavailable" {
-		return id, "", fmt.Errorf("%w: %s", ErrProvider, fault)
+		return id, fmt.Errorf("%w: %s", ErrProvider, fault)
 	}
 	if r.FormValue("code") == "" {
-		return id, "", fmt.Errorf("the provider rejected the login: %.200s %.200s",
+		return id, fmt.Errorf("the provider rejected the login: %.200s %.200s",
 			r.FormValue("error"), r.FormValue("error_description"))
 	}
 
@@ -283,15 +281,15 @@ func (l *LoginHandler) exchangeCode(r *http.Request) (id session, next string, e
 
 	// invalid_grant means that the browser's code is wrong or used.
 	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok && refusal.ErrorCode == "invalid_grant" {
-		return id, "", fmt.Errorf("the provider returned no token: %w", err)
+		return id, fmt.Errorf("the provider returned no token: %w", err)
 	} else if err != nil {
-		return id, "", fmt.Errorf("%w (token request): %w", ErrProvider, err)
+		return id, fmt.Errorf("%w (token request): %w", ErrProvider, err)
 	}
 
 	raw, _ := t.Extra("id_token").(string)
 	token, claims, err := endpoints.verify(r.Context(), raw)
 	if err != nil || token.Nonce != in.Nonce {
-		return id, "", errors.Join(errors.New("the provider's token is not valid"), err)
+		return id, errors.Join(errors.New("the provider's token is not valid"), err)
 	}
 
 	// Many providers leave claims out of the token, and have them in the user's data.
@@ -306,10 +304,10 @@ func (l *LoginHandler) exchangeCode(r *http.Request) (id session, next string, e
 			err = info.Claims(&more)
 		}
 		if err != nil {
-			return id, "", fmt.Errorf("%w (user info request): %w", ErrProvider, err)
+			return id, fmt.Errorf("%w (user info request): %w", ErrProvider, err)
 		}
 		addUserInfo(claims, more)
 	}
 
-	return l.control.provider.sessionOf(token.Subject, claims), in.Next, nil
+	return l.control.provider.sessionOf(token.Subject, claims), nil
 }

@@ -74,6 +74,14 @@ func TestLoginHandler_StoresTokenInSecureCookie(t *testing.T) {
 		}
 	}
 
+	// A stream that carries the first cookie must not outlive the sign-out with the second.
+	first := send(http.MethodPost, "https://bizra.example/login", url.Values{"token": {secret}}).Cookies()[0]
+	send(http.MethodPost, "https://bizra.example/login", url.Values{"token": {secret}}, "Cookie", first.Name+"="+first.Value)
+	stream := httptest.NewRequest(http.MethodGet, "https://bizra.example/", nil)
+	if stream.AddCookie(first); !c.HasSignedOut(stream) {
+		t.Error("a second sign-in leaves the first cookie valid")
+	}
+
 	if res := send(http.MethodPost, "https://bizra.example/login", url.Values{"token": {"wrong"}}); res.StatusCode != http.StatusForbidden || len(res.Cookies()) != 0 {
 		t.Errorf("a wrong token: %s with %v", res.Status, res.Cookies())
 	}

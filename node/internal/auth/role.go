@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // Role says what a sender may do. Each role includes those before it, except that an approver is no reader.
@@ -74,6 +75,9 @@ type SSO struct {
 
 	ownKeyOnce sync.Once
 	ownKey     []byte // encrypts cookies if there is no provider
+
+	signedOutMu sync.Mutex
+	signedOut   map[string]time.Time // since when, by cookie
 }
 
 // NewSSO returns the control for a provider. It does not connect yet.

@@ -17,7 +17,8 @@ if (+root.dataset.offset !== offset) {
 let paused = false
 // New rows must not move the text that the user is reading.
 const reads = log => paused || scrollY > 300 || log.contains(document.activeElement) || !getSelection().isCollapsed
-const busy = part => part.id === 'log' ? reads(part) : part.contains(document.activeElement) && document.activeElement.matches('input, textarea, .facet summary, details:not([id]) > summary, .menu a')
+const isBegun = part => !!$('.step, [data-keep]', part) || $$('input:not([type=hidden]), textarea', part).some(field => field.value !== field.defaultValue)
+const busy = part => part.id === 'log' ? reads(part) : isBegun(part) || part.contains(document.activeElement) && document.activeElement.matches('input, textarea, .facet summary, details:not([id]) > summary, .menu a')
 // Two cards can link to the same page. The focus must not move from one to the other.
 const isSameLink = (a, b) => a.href === b.href && a.closest('[id]').id === b.closest('[id]').id
 
@@ -47,16 +48,70 @@ function posted() {
   return form?.text.value ? new URLSearchParams(new FormData(form)) : undefined
 }
 
-let stream
-function listen() {
-  stream?.close()
-  if (posted()) return                                   // a stream has only the address
-  if (document.hidden || !$('#nav')) return              // browsers limit the connections to a host
-  stream = new EventSource(location.href)
-  stream.onmessage = e => show(parse(e.data), true)
+/* ---- receive changes, and say when they stop ---- */
+const silenceMax = 12000, retryAfter = 2000             // the server sends a beat every two seconds
+let stream, timer, current = new Date()                 // when the page was last known to be current
+
+const isOutdated = () => root.hasAttribute('data-outdated')
+
+function showOutdated(why) {
+  root.toggleAttribute('data-outdated', !!why)
+  const text = why ? `This page is out of date, as of ${current.toLocaleString('sv')}. ${why} It updates itself when it can.` : ''
+  if ($('#outdated').textContent !== text) Object.assign($('#outdated'), { hidden: !why, textContent: text })
 }
-document.addEventListener('visibilitychange', listen)
-addEventListener('pagehide', () => stream?.close())
+
+function receive(next) {
+  const { page, unavailable } = next.documentElement.dataset
+  if (unavailable !== undefined && root.dataset.page !== page) return showOutdated($('h1', next).textContent)
+  if (page !== root.dataset.page) return leave()
+  current = new Date()
+  showOutdated()
+  if (!posted()) show(next, true)                        // a stream has only the address
+}
+
+// leave shows what the address has now, such as the sign-in page.
+function leave() {
+  if (isBegun(document) && !path) return showOutdated('Its address now leads to another page.')
+  location.replace(location.href.replace(/#.*/, ''))
+}
+
+function hangUp() {
+  stream?.close()
+  clearTimeout(timer)
+}
+
+function listen() {
+  hangUp()
+  if (document.hidden || !$('#nav')) return              // browsers limit the connections to a host
+  const watch = () => {
+    clearTimeout(timer)
+    timer = setTimeout(() => { showOutdated('Its server is not responding.'); reconnect() }, silenceMax)
+  }
+  stream = new EventSource(location.href)
+  stream.addEventListener('beat', () => { watch(); if (!isOutdated()) current = new Date() })
+  stream.onmessage = e => { watch(); receive(parse(e.data)) }
+  stream.onerror = reconnect
+  watch()
+}
+
+// A stream doesn't say why it has ended, so reconnect asks for the page itself.
+async function reconnect() {
+  hangUp()
+  const address = location.href
+  try {
+    const response = await fetch(address, { headers: { Accept: 'text/html' }, signal: AbortSignal.timeout(silenceMax) })
+    const next = parse(await response.text())
+    if (response.status >= 500 && !$('#nav', next)) throw new Error('a proxy has responded')
+    if (address !== location.href) return                // the new view has its own stream
+    receive(next)
+    timer = setTimeout(listen, retryAfter)
+  } catch {
+    showOutdated('Its server is not responding.')
+    timer = setTimeout(reconnect, retryAfter)
+  }
+}
+document.addEventListener('visibilitychange', () => isOutdated() && !document.hidden ? reconnect() : listen())
+addEventListener('pagehide', hangUp)
 listen()
 
 /* ---- follow links within a log without reloading: data-path is its address, and that of a row's drawer is one level below ---- */
@@ -73,6 +128,7 @@ async function go(address, how) {
     if (response.status === 400 && document.activeElement === search?.text) return showInvalid($('.say p', next).textContent)
     if ($('#log', next)?.dataset.path !== path) return location.assign(address)
     if (how) history[how](null, '', response.url)
+    if (how !== 'replaceState' && search?.method === 'get') search.text.value = $('.search', next).text.value
     show(next)
     listen()
     return true
@@ -100,7 +156,10 @@ document.addEventListener('click', async e => {
   if (a.matches('[data-close]')) return close()
   const row = a.closest('.log tbody tr')
   if (row) from = row.id.slice(4)
-  if (await go(a.href, 'pushState') && inDrawer(a)) $('.call')?.focus({ preventScroll: true })
+  const turnsPage = a.closest('.foot')
+  if (!await go(a.href, 'pushState')) return
+  if (inDrawer(a)) $('.call')?.focus({ preventScroll: true })
+  if (turnsPage) scrollTo(0, 0)
 })
 
 async function copied(button) {

@@ -42,6 +42,16 @@ function subjectOf({ proof, call }) {
   return 'an internal region operation'
 }
 
+// explain returns the title, the text and the color for an error.
+function explain(e) {
+  if (!(e instanceof VerifyError)) return ['Not checked.', e.message, 'stop']
+  if (e.modified) return ['Not valid.', 'The bundle was modified.', 'stop']
+  if (e.step === 'trust') return ['Not checked.', 'The second file is not a whole federation document. Get one with: bizra federation show --json', 'stop']
+  if (e.step === 'form') return ['Not valid.', 'The first file is not a whole bundle. It may be truncated, or be a receipt or a federation document.', 'stop']
+  if (/keys have changed since/.test(e.reason)) return ['Not verified.', 'The bundle names other keys than this federation document has. That shows neither that it is forged nor that it is valid.', 'wait']
+  return ['Not valid.', 'The bundle could not be verified against this federation document.', 'stop']
+}
+
 let newest = 0
 async function check() {
   if (!$('bundle-link') && !$('bundle-file').files[0]) return $('verdict').replaceChildren()
@@ -49,11 +59,14 @@ async function check() {
   let card, steps = []
   try {
     const ledger = $('expected-ledger').value.trim()
-    const r = verify(...await Promise.all([read('bundle-file', 'bundle-link'), read('document-file', 'from-server')]), { ledger })
+    const [bundle, federation] = await Promise.all([read('bundle-file', 'bundle-link'), read('document-file', 'from-server')])
+    const r = verify(bundle, federation, { ledger })
     const below = r.path.length > 1
     card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${subjectOf(r)}.`,
       below ? `This entry belongs to a descendant of the federation in your document, which has its own rules and agents.${r.attested ? '' : ' A federation on the path has only one region, so its entries have not been independently verified.'}`
         : r.attested ? 'A quorum of regions replayed the ledger and reached the same result.' : 'No other region has verified this entry, so the region’s owner could have rewritten its ledger.')
+    const restart = JSON.parse(new TextDecoder().decode(federation)).last_restart
+    if (restart) card.querySelector('ol').before(fill('quoted', 'Warning', `The federation was restarted without a quorum in version ${restart}: entries that were attested before then may have been lost or replaced.`))
     if (r.call && !r.proof.accepted) card.firstElementChild.className = 'stop'
     if (below || r.levelsNotChecked) card.querySelector('ol').before(fill('quoted', 'The path and what each level proves', [
       ...r.levelsNotChecked ? [`Levels above your document’s federation: ${r.levelsNotChecked} (not verified).`] : [], ...r.path.map(l => `${l.ledger}\n  ${l.proves}`)].join('\n')))
@@ -63,13 +76,16 @@ async function check() {
     card.append(...r.attachments.map(text => fill('quoted', 'Attachment (digest signed by the sender)', text)), fill('entry', r.entry))
     steps = r.steps
   } catch (e) {
-    card = e instanceof VerifyError ? fill('result', 'Not valid.', e.modified ? 'The bundle was modified.' : 'The bundle could not be verified against this federation document.') : fill('result', 'Not checked.', e.message)
+    const [title, text, color] = explain(e)
+    card = fill('result', title, text)
     if (e instanceof VerifyError) steps = [...e.held, { name: e.step, result: e.reason, fails: true }]
-    card.firstElementChild.className = 'stop'
+    card.firstElementChild.className = color
   }
   card.querySelector('ol').append(...steps.map(s => fill(s.fails ? 'fails' : 'holds', s.name, s.result.replace(/T([\d:]{8})\.\d+Z$/, ' $1 UTC'))))
   if (turn === newest) $('verdict').replaceChildren(card)
 }
 
 for (const field of [$('bundle-file'), $('document-file'), $('expected-ledger')]) Object.assign(field, { disabled: false, onchange: check })
+// Choosing the same path again would be no change, although the file may have changed.
+for (const field of [$('bundle-file'), $('document-file')]) Object.assign(field, { onclick: () => { field.value = '' }, oncancel: check })
 check()

@@ -27,6 +27,8 @@ const OneTimeApprovalTTL = time.Hour
 const (
 	PageCallsMax = 50  // for display in full
 	ListCallsMax = 500 // for a table, or a lookup by ID
+
+	AllCalls = math.MaxInt // as many as a client reads, also of one agent
 )
 
 // localAdditionsMax limits the local calls that are added to an incomplete list, because each costs a request.
@@ -148,6 +150,10 @@ func (a *Approver) listCalls(ctx context.Context, digits string, withOthers bool
 		}
 	}
 
+	if err == nil && len(list.Calls) > 0 {
+		list.markOutdated(ctx, a.Region)
+	}
+
 	slices.SortStableFunc(list.Calls, func(a, b PendingCall) int { return cmp.Compare(a.Asked, b.Asked) })
 	return list, err
 }
@@ -155,19 +161,57 @@ func (a *Approver) listCalls(ctx context.Context, digits string, withOthers bool
 // addCallsForOthers adds the calls of an unfiltered list that l lacks, and marks them as NeedsOtherKey.
 func (l *PendingCalls) addCallsForOthers(all PendingCalls) {
 	l.More = all.More
+	isOwn := l.entries()
 	for _, call := range all.Calls {
-		if !slices.ContainsFunc(l.Calls, func(own PendingCall) bool { return own.Entry == call.Entry }) {
+		if !isOwn[call.Entry] {
 			call.NeedsOtherKey = true
 			l.Calls = append(l.Calls, call)
 		}
 	}
 }
 
-// markPersonalCalls marks the calls that are in the list of [Approver.Personal].
-func (l *PendingCalls) markPersonalCalls(personal PendingCalls) {
+func (l *PendingCalls) entries() map[int64]bool {
+	entries := make(map[int64]bool, len(l.Calls))
+	for i := range l.Calls {
+		entries[l.Calls[i].Entry] = true
+	}
+	return entries
+}
+
+// markOutdated marks the calls that lack the effect which their tool is now declared to have. An approval covers only
+// the effects of its request.
+func (l *PendingCalls) markOutdated(ctx context.Context, region *client.Client) {
+	policy, err := region.Policy(ctx)
+	if err != nil {
+		return // the region checks the retry in any case
+	}
+	active, _, err := ParseLayers(policy)
+	if err != nil {
+		return
+	}
+
 	for i := range l.Calls {
 		call := &l.Calls[i]
-		call.isPersonal = slices.ContainsFunc(personal.Calls, func(p PendingCall) bool { return p.Entry == call.Entry })
+		hasDeclared := func(dryRun bool) bool {
+			declared, isDeclared := active.Tools.Find(call.Tool).Effect(dryRun)
+			covers := func(e effect.Effect) bool {
+				return e.Does == declared.Does && e.What == declared.What && (e.Whole || !declared.Whole)
+			}
+			return !isDeclared || slices.ContainsFunc(call.Effects, covers)
+		}
+		if call.Entry != 0 && !hasDeclared(false) && !hasDeclared(true) {
+			call.Outdated = "the tool's declaration has changed since this request, so an approval would not cover " +
+				"the retry: the agent will ask again"
+		}
+	}
+}
+
+// markPersonalCalls marks the calls that are in the list of [Approver.Personal].
+func (l *PendingCalls) markPersonalCalls(personal PendingCalls) {
+	isPersonal := personal.entries()
+	for i := range l.Calls {
+		call := &l.Calls[i]
+		call.isPersonal = isPersonal[call.Entry]
 		call.NeedsOtherKey = call.NeedsOtherKey && !call.isPersonal
 	}
 }

@@ -44,6 +44,7 @@ type PendingCall struct {
 	Local         bool   `json:"local,omitempty"`           // made by an agent on this machine
 	Project       string `json:"project,omitempty"`         // project in which its rule can be always approved, or ""
 	Warning       string `json:"warning,omitempty"`         // why the call must not be approved here
+	Outdated      string `json:"outdated,omitempty"`        // why an approval would not cover the call's retry
 	NeedsOtherKey bool   `json:"needs_other_key,omitempty"` // another key must approve it
 
 	// KeylessRepeat is [wire.RequestText.Repeat].
@@ -57,7 +58,7 @@ type Argument struct{ Name, Text string }
 
 // ListArguments returns the fields of a JSON object. Any other value becomes the argument "input".
 func ListArguments(input pci.Value) (all []Argument) {
-	fields := input.Fields()
+	fields := action.Arguments(input)
 	if input.Kind() != pci.ObjectKind && input != (pci.Value{}) {
 		fields = []pci.Field{{Name: "input", Value: input}}
 	}

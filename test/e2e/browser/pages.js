@@ -8,11 +8,11 @@ const task = JSON.parse(process.argv[2])
 const faults = []
 const check = (is, what) => { if (!is) faults.push(what) }
 
-const browser = await puppeteer.launch({ executablePath: task.chromium, args: ['--no-sandbox', '--hide-scrollbars', '--force-color-profile=srgb'] })
+const browser = await puppeteer.launch({ executablePath: task.chromium, acceptInsecureCerts: !!task.hasTestCertificate, args: ['--no-sandbox', '--hide-scrollbars', '--force-color-profile=srgb'] })
 const looks = { light: [1280, 800, 'light'], dark: [1280, 800, 'dark'], phone: [390, 780, 'light'] }
 
-// Only the half-typed filter may get the status 400.
-const isExpected = m => /status of (403|404|422)/.test(m.text()) || /status of 400/.test(m.text()) && m.location().url.includes('=verdict')
+// Only the half-typed filter may get the status 400, unless the node is killed.
+const isExpected = m => task.hasOutage || /status of (403|404|422)/.test(m.text()) || /status of 400/.test(m.text()) && m.location().url.includes('=verdict')
 
 async function open(address, look = 'light') {
   const page = await browser.newPage()
@@ -104,6 +104,15 @@ async function files(page) {
   await until(page, '#verdict .stop', 'the path does not lead')
   check(!/Valid|Ada/.test(await text(page, '#verdict')), 'a forged bundle is shown as valid')
   await accessible(page, 'a forged bundle')
+
+  // The file changes, and keeps its name.
+  await choose('document', documents[vector('a state and a text').document])
+  for (const [name, words] of [['a state and a text', 'Valid: entry'], ['a changed outcome', 'Not valid']]) {
+    writeFileSync(`${task.env.HOME}/bundle.json`, vector(name).bundle)
+    const [chooser] = await Promise.all([page.waitForFileChooser(), page.click('#bundle-file')])
+    await chooser.accept([`${task.env.HOME}/bundle.json`])
+    await until(page, '#verdict h2', words)
+  }
   await choose('bundle', vector('a call that waits').bundle)
   await choose('document', documents[vector('a call that waits').document])
   await until(page, '#verdict .stop', 'a call that was held, NOT allowed')
@@ -132,7 +141,149 @@ async function approveOnce(page) {
   await until(page, 'h2', 'Approved but not yet run')
 }
 
+// overlaps returns the text of a name or a value that is printed over another, or outside its card.
+const overlaps = page => page.$$eval('.ask', cards => cards.flatMap(card => {
+  const edge = card.querySelector('.what').getBoundingClientRect().right
+  const boxes = [...card.querySelectorAll('dt, dd, h2 code')].map(e => {
+    const text = new Range()
+    text.selectNodeContents(e)
+    return { text: e.textContent, box: text.getBoundingClientRect() }
+  })
+  const meet = (a, b) => a.left < b.right - 1 && b.left < a.right - 1 && a.top < b.bottom - 1 && b.top < a.bottom - 1
+  return boxes.filter(a => a.box.right > edge || boxes.some(b => a !== b && meet(a.box, b.box))).map(a => a.text)
+}))
+
+// leftToRight returns some words of an element in the order in which they are printed.
+const leftToRight = (page, selector, words) => page.$eval(selector, (element, words) => {
+  const nodes = document.createTreeWalker(element, NodeFilter.SHOW_TEXT), found = []
+  while (nodes.nextNode()) {
+    for (const word of words.filter(w => nodes.currentNode.data.includes(w))) {
+      const range = new Range(), at = nodes.currentNode.data.indexOf(word)
+      range.setStart(nodes.currentNode, at)
+      range.setEnd(nodes.currentNode, at + word.length)
+      found.push([range.getBoundingClientRect().left, word])
+    }
+  }
+  return found.sort((a, b) => a[0] - b[0]).map(([, word]) => word).join()
+}, words)
+
+const follow = (page, selector) => Promise.all([page.waitForNavigation(), page.locator(selector).click()])
+const countLines = output => output.split('\n').filter(line => line.includes('"verdict"')).length
+
 const tasks = {
+  // An approver reads odd arguments, and finds one refund behind a flood.
+  async inbox() {
+    const page = await open(task.address)
+    const visit = path => page.goto(new URL(path, task.address).href)
+
+    await visit('/approvals?text=payment_intent')
+    for (const look in looks) {
+      await dress(page, look)
+      check((await overlaps(page)).length === 0, `${look}: the card prints over ${await overlaps(page)}`)
+    }
+    await accessible(page, 'a long refund')
+    check((await text(page, '.ask h2')).startsWith('refund total_amount_in_cents=9000000'), 'the amount is not first')
+    for (const words of ['"José Müller"', '山田']) await until(page, '.ask', words)
+    check(/Ann Lee.{1,3}034f/i.test(await text(page, '.ask')), 'the card hides a character')
+
+    await visit('/approvals?text=9123')
+    check(await leftToRight(page, '.ask h2', ['=10', '=9123']) === '=10,=9123', 'the card reorders amounts')
+    await visit('/calls?text=9123')
+    check(await leftToRight(page, '.log .cmd code', ['=10', '=9123']) === '=10,=9123', 'the log reorders amounts')
+
+    await visit('/approvals')
+    await until(page, 'h1', `${task.pending} calls are pending`)
+    const ids = new Set()
+    for (let more = true; more;) {
+      for (const id of await page.$$eval('.ask', cards => cards.map(card => card.id))) ids.add(id)
+      more = await page.$eval('.pages', foot => foot.textContent.includes('Next'))
+      if (more) await follow(page, '.pages a:last-child')
+    }
+    check(ids.size === task.pending, `the pages have ${ids.size} of ${task.pending} calls`)
+
+    // Another call arrives after the reason was typed.
+    await visit('/approvals?text=9123')
+    await follow(page, 'a[href*="step=deny"]')
+    await page.type('[name=reason]', 'wrong account')
+    await page.keyboard.press('Tab')
+    await live(page, 'hold another', () => until(page, '.nav .count', `${task.pending + 1}`))
+    check(await page.$eval('[name=reason]', field => field.value) === 'wrong account', 'an update has erased the reason')
+    await follow(page, '.step button')
+    check(/^Denied: request .*9123/.test(await text(page, '.confirmed')), 'no confirmation names the denied call')
+    check(page.url().includes('text=9123'), 'the decision has lost the search')
+
+    // Each number is the length of its list.
+    for (const path of ['/calls', '/calls?since=2m', '/calls?since=1h&until=30m', '/calls?verdict=denied,held', '/governance']) {
+      await visit(path)
+      const links = await page.$$eval('h1 a[href^="/calls"], td.r a', all => all.map(a => [a.href, a.textContent.match(/\b\d+\b/)?.[0]]))
+      if (path.includes('?')) links.push([page.url(), (await text(page, 'h1')).match(/made (\d+)/)?.[1] ?? '0'])
+      for (const [address, number] of links.filter(([, number]) => number)) {
+        await page.goto(address)
+        const command = (await text(page, '.cli')).replace(/-n \d+/, '-n 0')
+        const listed = countLines(run(`TZ=Pacific/Kiritimati ${command} --json`))
+        check(listed === +number, `${path} says ${number}, and \`${command}\` lists ${listed}`)
+      }
+    }
+
+    // A filter that was typed goes with its text.
+    await visit('/calls')
+    await page.type('.search input', 'rule:none')
+    await until(page, '.none', 'Nothing matches')
+    await page.$eval('.search input', field => field.select())
+    await page.keyboard.type('9123')
+    await until(page, '.log code', '9123')
+  },
+
+  // A page outlives its node, and then its sign-in.
+  async outage() {
+    const page = await open(task.address + '/network')
+    const signIn = async () => {
+      await page.locator('[name=token]').fill(task.token)
+      await follow(page, 'form button')
+      await until(page, 'h1', 'healthy')
+    }
+    const saysHealthy = () => page.$eval('h1', h1 => h1.checkVisibility() && h1.textContent.includes('healthy'))
+    await signIn()
+
+    await live(page, 'freeze', () => page.waitForSelector('#outdated', { visible: true }))
+    check(!await saysHealthy(), 'the page of a frozen node says that it is healthy')
+    await live(page, 'thaw', () => page.waitForSelector('#outdated', { hidden: true }))
+
+    await live(page, 'kill', () => page.waitForSelector('#outdated', { visible: true }))
+    check(!await saysHealthy(), 'the page of a dead node says that it is healthy')
+    console.log('start')
+    await page.waitForSelector('[name=token]') // the node has a new key for cookies
+    await signIn()
+
+    // Only the server can end the stream of this window, which stays in front.
+    const cookie = (await browser.cookies()).map(c => `${c.name}=${c.value}`).join('; ')
+    await fetch(task.address + '/logout', { method: 'POST', headers: { cookie }, redirect: 'manual' })
+    await page.waitForSelector('[name=token]')
+  },
+
+  // An approver's own page outlives the region's node.
+  async orphan() {
+    const page = await open(task.address)
+    await page.goto(new URL('/approvals', task.address).href)
+    await until(page, '.ask', 'amount=900')
+    await live(page, 'kill', () => page.waitForSelector('#outdated', { visible: true, timeout: 15000 }))
+  },
+
+  // A reader signs in at the company's provider, and signs out.
+  async provider() {
+    const page = await open(task.address + '/network')
+    await follow(page, 'a[href^="/login/provider"]')
+    await page.locator('[name=username]').fill(task.user)
+    await page.locator('[name=password]').fill(task.password)
+    await follow(page, 'button[type=submit]')
+    await until(page, 'h1', 'healthy')
+    check(page.url() === task.address + '/network', `the sign-in ends at ${page.url()}`)
+
+    await follow(page, 'form[action="/logout"] button')
+    await page.goto(task.address + '/network')
+    check(await page.$('[name=token]'), 'the page is still shown after signing out')
+  },
+
   // Somebody in finance reads a refund of a container, and signs it.
   async approver() {
     const page = await open(task.address)

@@ -125,7 +125,13 @@ func TestOIDCLogin(t *testing.T) {
 	if at, _, _ := ada.visit(http.MethodGet, node+"/network", nil); at.Path != "/login" {
 		t.Errorf("after signing out, the browser sees %s", at)
 	}
-	if at, status, text := newBrowser(t).signIn(node+"/login/provider", "test-user2"); status != http.StatusForbidden || !strings.Contains(text, "test-user2@zitadel.ch has no role in this region") {
+	// A second tab starts its sign-in before the first has finished.
+	first, _, _ := ada.visit(http.MethodGet, node+"/login/provider?next=/agents", nil)
+	ada.visit(http.MethodGet, node+"/login/provider?next=/network", nil)
+	if at, status, text := ada.signIn(first.String(), "test-user@localhost"); at.String() != node+"/agents" {
+		t.Errorf("the first tab ends at %s: %d\n%s", at, status, text)
+	}
+	if at, status, text := newBrowser(t).signIn(node+"/login/provider?next=/models", "test-user2"); status != http.StatusForbidden || !strings.Contains(text, "test-user2@zitadel.ch has no role in this region") || !strings.Contains(text, `value="/models"`) {
 		t.Errorf("without a role, a person ends at %s: %d\n%s", at, status, text)
 	}
 	// The provider's answer for another browser signs nobody in.

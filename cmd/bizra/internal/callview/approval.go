@@ -148,8 +148,8 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 	if earlier := describe.EqualCalls(call.Equal, time.Now()); earlier != "" {
 		row("EARLIER", earlier)
 	}
-	if call.Warning != "" {
-		row("WARNING", call.Warning)
+	if warning := cmp.Or(call.Warning, call.Outdated); warning != "" {
+		row("WARNING", warning)
 	}
 }
 

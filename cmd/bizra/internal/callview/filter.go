@@ -69,10 +69,10 @@ func (opts *FilterOptions) addOutcomeFlags(cmd *cobra.Command) {
 	verdicts := strings.Join(outcome.Verdicts(), ", ")
 	cmd.Flags().StringSliceVar(&opts.verdicts, "verdict", nil, "show only calls with one of these verdicts: "+verdicts)
 	option.Restrict(cmd, "verdict", &opts.verdicts, "must be one or more of "+verdicts, func(given []string) bool {
-		return !slices.ContainsFunc(given, func(v string) bool { return !outcome.Verdict(v).Valid() })
+		return !slices.Contains(given, "") && (&wire.CallQuery{Verdict: strings.Join(given, ",")}).CheckOutcome() == nil
 	})
 
-	results := []string{wire.ResultDone, wire.ResultFailed, wire.ResultReturned, wire.ResultRefused, wire.ResultBlocked}
+	results := wire.Results()
 	names := strings.Join(results, ", ")
 	cmd.Flags().StringVar(&opts.result, "result", "", "show only calls with this reported result: "+names)
 	option.Restrict(cmd, "result", &opts.result, "must be one of "+names, option.OneOf(results...))

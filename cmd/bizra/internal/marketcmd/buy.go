@@ -278,7 +278,7 @@ func explainShortfall(plan *market.Plan, wanted market.Issue) error {
 
 // readListing reads all owners and licenses of a market.
 func readListing(ctx context.Context, region *client.Client, status *wire.Market) (*market.Listing, error) {
-	licenses, err := readLicenses(ctx, region)
+	licenses, err := operate.ReadLicenses(ctx, region)
 	if err != nil {
 		return nil, err
 	}
@@ -287,7 +287,7 @@ func readListing(ctx context.Context, region *client.Client, status *wire.Market
 		return nil, err
 	}
 
-	listing := toListing(holders, licenses)
+	listing := operate.ToListing(holders, licenses)
 	listing.Pot = status.Pot
 	listing.NextEpochMillis = int64(status.NextEpoch)
 	for _, r := range status.Resources {
@@ -296,35 +296,4 @@ func readListing(ctx context.Context, region *client.Client, status *wire.Market
 		listing.Rules.UnitPrice[resource] = r.Price
 	}
 	return listing, nil
-}
-
-// toListing returns a listing of owners and licenses, without the market's rules.
-func toListing(holders *wire.Holders, licenses []wire.License) *market.Listing {
-	listing := &market.Listing{}
-	for i := range holders.Holders {
-		listing.Holders = append(listing.Holders, toHolder(&holders.Holders[i]))
-	}
-
-	for _, l := range licenses {
-		resource, _ := market.ParseResource(l.Resource)
-		listing.Licenses = append(listing.Licenses, market.License{
-			Number:         l.Number,
-			Owner:          l.Owner,
-			Resource:       resource,
-			Quantity:       l.Quantity,
-			Price:          l.Price,
-			DeclaredMillis: int64(l.Declared),
-		})
-	}
-	return listing
-}
-
-// toHolder returns the parts of an owner's record that do not follow from its licenses.
-func toHolder(h *wire.Holder) market.Holder {
-	record := market.Holder{Owner: h.Owner, Balance: h.Balance, TaxedMillis: int64(h.Taxed)}
-	for _, held := range h.Holdings {
-		resource, _ := market.ParseResource(held.Resource)
-		record.Recalled[resource] = held.Recalled
-	}
-	return record
 }

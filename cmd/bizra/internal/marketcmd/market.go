@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -61,7 +62,7 @@ func printMarket(w io.Writer, m *wire.Market) {
 	held := m.Supply - m.Treasury - m.Pot
 	fmt.Fprintf(w, "region\t%s\n", m.Region)
 	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s held by owners, %s in tax awaiting payout\n",
-		credits(m.Supply), formatRounded(m.Treasury), formatRounded(held), formatRounded(m.Pot))
+		credits(m.Supply), market.FormatRounded(m.Treasury), market.FormatRounded(held), market.FormatRounded(m.Pot))
 	fmt.Fprintf(w, "holders\t%d, with a declared value of %s\n", m.Holders, countCredits(m.Declared))
 	fmt.Fprintf(w, "Gini\t%s (at most %.2f whenever every holder has claimed its floor)\n",
 		formatGini(m.Gini), market.Gini(m.GiniLimit).Float64())
@@ -83,15 +84,6 @@ func countCredits(micro int64) string {
 		return "1 credit"
 	}
 	return credits(micro) + " credits"
-}
-
-// formatRounded formats an amount that tax or a division has given up to six decimal places. It rounds down to two.
-func formatRounded(micro int64) string {
-	const hundredth = market.Credit / 100
-	if micro > 0 && micro < hundredth {
-		return "<0.01"
-	}
-	return credits(micro - micro%hundredth)
 }
 
 // formatGini formats a coefficient that is in millionths.
@@ -151,14 +143,14 @@ func printHolders(w io.Writer, all *wire.Holders) {
 	cli.WriteHeader(w, len(all.Holders), "holders",
 		"OWNER\tCREDITS\tDECLARED\tRESOURCE\tUNITS\tFLOOR\tRECALLED\tLICENSE IDS")
 	for _, h := range all.Holders {
-		account := fmt.Sprintf("%s\t%s\t%s", h.Owner, formatRounded(h.Balance), credits(h.Declared))
+		account := fmt.Sprintf("%s\t%s\t%s", h.Owner, market.FormatRounded(h.Balance), credits(h.Declared))
 		licenses := cmp.Or(formatNumbers(h.Licenses), "-")
 		if len(h.Holdings) == 0 {
 			fmt.Fprintf(w, "%s\t-\t-\t-\t-\t%s\n", account, licenses)
 		}
 
 		// The region resets the recalls only at an owner's next transaction.
-		record := toHolder(&h)
+		record := operate.ToHolder(&h)
 		recalled := record.RecalledAt(time.Now().UnixMilli())
 		for _, held := range h.Holdings {
 			resource, _ := market.ParseResource(held.Resource)
@@ -203,16 +195,15 @@ func (opts *marketLicensesOptions) read(
 		return nil, usage.Errorf("invalid --resource %q: %s", opts.resource, option.ResourceRule())
 	}
 
-	licenses, err := readLicenses(cmd.Context(), region)
+	licenses, err := operate.ReadLicenses(cmd.Context(), region)
 	if err != nil {
 		return nil, err
 	}
-	holders, err := readHolders(cmd.Context(), region, "", 0)
+	opts.unpaid, err = operate.UnpaidLicenses(cmd.Context(), region, licenses, time.Now().UnixMilli())
 	if err != nil {
 		return nil, err
 	}
 
-	opts.unpaid = toListing(holders, licenses).Unpaid(time.Now().UnixMilli())
 	licenses = slices.DeleteFunc(licenses, func(l wire.License) bool {
 		return opts.resource != "" && l.Resource != opts.resource
 	})
@@ -222,20 +213,6 @@ func (opts *marketLicensesOptions) read(
 		return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
 	})
 	return &wire.Licenses{Licenses: licenses}, nil
-}
-
-// readLicenses returns all licenses, oldest first.
-func readLicenses(ctx context.Context, region *client.Client) ([]wire.License, error) {
-	all := []wire.License{}
-	for from := new(int64); from != nil; {
-		page, err := region.Licenses(ctx, *from, wire.PageItemsMax)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, page.Licenses...)
-		from = page.Next
-	}
-	return all, nil
 }
 
 func (opts *marketLicensesOptions) print(w io.Writer, all *wire.Licenses) {
@@ -250,7 +227,7 @@ func (opts *marketLicensesOptions) print(w io.Writer, all *wire.Licenses) {
 		}
 
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n",
-			l.Number, l.Resource, l.Quantity, credits(l.Price), formatRounded(l.Price/l.Quantity), l.Owner, expires)
+			l.Number, l.Resource, l.Quantity, credits(l.Price), market.FormatRounded(l.Price/l.Quantity), l.Owner, expires)
 	}
 }
 
@@ -291,6 +268,6 @@ func printEpochs(w io.Writer, all *wire.Epochs) {
 	for _, e := range all.Epochs {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%d\t%d\t%s\t%d\n",
 			e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), formatGini(e.Gini),
-			e.Lapsed, e.Revoked, formatRounded(e.Each), e.Index)
+			e.Lapsed, e.Revoked, market.FormatRounded(e.Each), e.Index)
 	}
 }

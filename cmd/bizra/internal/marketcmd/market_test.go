@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -48,7 +49,7 @@ func TestLicenses_MarksUnpaidAndExpired(t *testing.T) {
 		}}
 
 		var out strings.Builder
-		opts := &marketLicensesOptions{unpaid: toListing(holders, licenses).Unpaid(time.Now().UnixMilli())}
+		opts := &marketLicensesOptions{unpaid: operate.ToListing(holders, licenses).Unpaid(time.Now().UnixMilli())}
 		opts.print(&out, &wire.Licenses{Licenses: licenses})
 
 		_, rows, _ := strings.Cut(out.String(), "\n")
@@ -60,6 +61,6 @@ func TestLicenses_MarksUnpaidAndExpired(t *testing.T) {
 
 func TestRounded_NeverOverstatesOrHidesAnAmount(t *testing.T) {
 	for micro, want := range map[int64]string{0: "0", 9_999: "<0.01", 10_000: "0.01", 1_491_898_412: "1491.89"} {
-		check.Equal(t, formatRounded(micro), want)
+		check.Equal(t, market.FormatRounded(micro), want)
 	}
 }

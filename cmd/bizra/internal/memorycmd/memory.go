@@ -358,11 +358,11 @@ func newCmdForget() *cobra.Command {
 		Short: "Erase a memory, or all memories in a scope",
 		Args:  cli.OptionalArg("a memory ID or ID prefix"),
 		Long: `Erase a memory that you or your agents stored, including its earlier versions, from every voter in the
-region. With --operator-key, you can erase anyone's memory through any node. The text remains in the
+region. An operator can erase anyone's memory, with a login or --operator-key. The text remains in the
 agent CLI's own transcripts, and in backups until their next run.`,
 		Example: `  bizra memory forget 7564d2a1
   bizra memory forget --scope project
-  bizra memory forget 7564d2a1 --node https://node.example.org:8420 --operator-key operators/eu.key`,
+  bizra memory forget 7564d2a1 --context acme/eu`,
 		RunE: opts.run,
 	}
 
@@ -479,7 +479,7 @@ func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *cl
 		id = m.ID
 		agreed, err = opts.confirmForget(cmd, m)
 	case len(id) < 2*sha256.Size:
-		return readErr
+		return fmt.Errorf("%w; with the whole ID, an operator can erase a memory without reading it", readErr)
 	default: // a whole id also works while the index does not
 		agreed, err = cli.Preview(cmd, opts.yes, "Erase it?",
 			"This permanently erases memory %s and its earlier versions. They could not be read from the node: "+
