@@ -39,6 +39,7 @@ type parsedAction struct {
 	document       entry.DocumentAction
 	cosigners      *federation.Cosigners // signatures of additional operators; may be nil
 	erasure        entry.Erasure
+	limitKey       entry.LimitKey
 	memory         memory.Store
 	forgetID       string // the memory ID of memory.forget
 	child          entry.ChildAction
@@ -99,6 +100,8 @@ func handlerOf(name string) handler {
 		return handler{(*parsedAction).readRegionRules, (*Machine).replaceRegionRules}
 	case action.AttachmentErase:
 		return handler{(*parsedAction).readErase, (*Machine).eraseAttachments}
+	case action.RegionLimitKey:
+		return handler{(*parsedAction).readLimitKey, (*Machine).replaceLimitKey}
 	case action.RegionConfirm:
 		return handler{(*parsedAction).readConfirm, (*Machine).confirmCheckpoint}
 	case action.RegionRecover:

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/memories"
@@ -72,7 +73,10 @@ func (m *Machine) forgetMemory(eval *evaluation) (err error) {
 }
 
 func (m *Machine) eraseAttachments(eval *evaluation) error {
-	return memories.Erase(m.exec(), &eval.act.erasure)
+	if err := memories.Erase(m.exec(), &eval.act.erasure); err != nil {
+		return err
+	}
+	return accounting.EndErasedLimitKey(m.exec(), eval.act.erasure.Attachments)
 }
 
 // Erasures is [memories.View.Erasures] in the current state. Any goroutine may call it.

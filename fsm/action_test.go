@@ -52,6 +52,7 @@ func validData() []actionData {
 		access("access.revoke", reason),
 		{"agent.register", fsmrig.RegisterData("z", fsmrig.HexKey("z"), "o"), fields{"approver": true, "teams": []any{"t"}}},
 		{"agent.register", fsmrig.RegisterData("z", fsmrig.HexKey("z"), "o"), cosigners},
+		{"region.limitkey", fields{"region": "a", "key": fsmrig.RefundRequestData(1), "previous": hash}, nil},
 		{"agent.reset", fields{"region": "a", "agent_id": "alice"}, reason},
 		{"agent.revoke", fields{"region": "a", "agent_id": "alice"}, reason},
 		{"agent.teams", fields{"region": "a", "agent_id": "alice", "teams": []any{"t"}}, fields{"key": hash}},

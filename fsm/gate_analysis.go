@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"cmp"
+
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -33,6 +36,10 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 	// The rules changed while the proof was queued, so labels, declarations or conditions may be missing.
 	if analysis.Policy != m.policy.effective.ID {
 		return module.Deny(pci.RejectRateLimited, ReasonAnalysisStale)
+	}
+
+	if isCurrent, err := accounting.AreTagsCurrent(m.exec(), analysis.Tags); !isCurrent {
+		return cmp.Or(err, module.Deny(pci.RejectRateLimited, ReasonAnalysisStale))
 	}
 
 	size, err := analysis.Check()

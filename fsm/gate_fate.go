@@ -113,7 +113,7 @@ func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
 		return call.Excess(&rule.Above, rule.Above.Most)
 	}
 
-	excess, err := accounting.CountCall(c.machine.exec(), &c.eval.sender.Agent, &c.eval.act.call, rule)
+	excess, err := accounting.CountCall(c.machine.exec(), &c.eval.sender.Agent, &c.eval.act.call, c.eval.analysis, rule)
 	c.err = errors.Join(c.err, err)
 	return excess
 }
@@ -201,6 +201,9 @@ func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 
 	signed := &act.call
 	facts := signed.CollectFacts(&call, &step.Details, func(rule *effect.Rule) *outcome.Excess {
+		if rule.Above.Each != "" && (call.Analysis == nil || call.Analysis.Values[rule.Name] == "") {
+			return toolcall.Uncountable(&rule.Above)
+		}
 		return signed.Excess(&rule.Above, 0)
 	})
 	step.Targets = signed.Rating()

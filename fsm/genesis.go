@@ -6,15 +6,25 @@ import (
 
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
+// joiningStateVersion is the oldest version that the regions of a running federation may know.
+const joiningStateVersion = 4
+
 // EncodeGenesis returns the command that creates the ledger with a federation document, under the latest version of the
-// state machine's rules, [LatestStateVersion].
+// state machine's rules. A region that joins later begins with one that the others can replay, and raises it
+// as they do.
 func EncodeGenesis(stampMillis int64, document []byte) []byte {
+	version := int64(LatestStateVersion)
+	if doc, err := federation.Parse(document); err == nil && doc.Version > 1 && !doc.Constitution.Version2 {
+		version = joiningStateVersion
+	}
+
 	return encodeCommand(command{
 		Kind:        kindGenesis,
 		StampMillis: stampMillis,
-		Payload:     append(binary.AppendVarint(nil, LatestStateVersion), document...),
+		Payload:     append(binary.AppendVarint(nil, version), document...),
 	})
 }
 
@@ -42,6 +52,10 @@ func (m *Machine) appendGenesis(version int64, document []byte) (err error) {
 	doc, err := m.parseDocument(document)
 	if err != nil {
 		return err
+	}
+
+	if !m.exec().CanRead(doc) {
+		return fmt.Errorf("%w: state version %d cannot have this constitution", documents.ErrUntrusted, version)
 	}
 
 	// The document must be a version of the one that this node was configured to trust.

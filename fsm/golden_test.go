@@ -171,7 +171,7 @@ type goldenTip struct {
 
 func newGoldenLog(t *testing.T, fed *fsmtest.Federation) *goldenLog {
 	g := &goldenLog{
-		r:        fsmrig.New(t, fed),
+		r:        fsmrig.NewAtVersion4(t, fed),
 		rng:      rand.New(rand.NewPCG(goldenSeed, 0)),
 		operator: fed.Operator("a", fsmrig.Start),
 		tips:     map[string][]goldenTip{},
@@ -613,7 +613,7 @@ func (g *goldenLog) summary() string {
 
 	var b strings.Builder
 	fmt.Fprintf(&b, "state version %d\ncommands %d, sha256 %x\nreceipts sha256 %x\n",
-		fsm.LatestStateVersion, g.commands, g.log.Sum(nil), g.receipts.Sum(nil))
+		g.r.View().StateVersion(), g.commands, g.log.Sum(nil), g.receipts.Sum(nil))
 	var codes []pci.Code
 	for c := range g.codes {
 		codes = append(codes, c)

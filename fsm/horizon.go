@@ -74,7 +74,9 @@ func permanentEntryKey(index int64) []byte { return statePermanentEntry.Indexed(
 func isPermanent(e *entry.Entry) bool {
 	_, namesDocument := e.RequiredDocument()
 	_, _, forgets := e.ForgottenMemory()
-	actions := []string{action.RegionVoter, action.RegionRecover, action.AttachmentErase, action.MemoryStore}
+	actions := []string{
+		action.RegionVoter, action.RegionRecover, action.AttachmentErase, action.MemoryStore, action.RegionLimitKey,
+	}
 	return namesDocument || forgets || slices.ContainsFunc(actions, e.Accepted)
 }
 

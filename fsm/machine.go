@@ -332,6 +332,8 @@ func (m *Machine) exec() *module.Exec {
 		EntryIndex: m.log.Size(),
 		Doc:        m.doc,
 		Region:     m.region,
+
+		AcceptsVersion2: m.version != nil && m.version.AcceptsVersion2,
 	}
 	if m.policy != nil {
 		m.execution.Policy = m.policy.effective

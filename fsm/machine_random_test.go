@@ -306,6 +306,8 @@ func (g *proofGenerator) operatorData(action string) map[string]any {
 	case "attachment.erase":
 		targets := [][]any{{"attachments", []any{key}}, {"session", g.session()}, {"agent_id", g.agent()}}
 		return fsmrig.RegionData(rapid.SampledFrom(targets).Draw(g.rt, "erased")...)
+	case "region.limitkey":
+		return fsmrig.RegionData("key", fsmrig.RefundRequestData(1), "previous", fsmrig.CallID(0))
 	case "region.reopen":
 		return fsmrig.RegionData("generation", rapid.SampledFrom([]string{"0", "1-1"}).Draw(g.rt, "generation"))
 	case "region.recover":

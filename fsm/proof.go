@@ -285,6 +285,11 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	if err := eval.act.read(env, m.cfg.Region, m.region.Market != nil); err != nil {
 		return err
 	}
+
+	// An earlier release fails to read such a layer, so the denial must come as early, and create no entry either.
+	if rules := eval.act.rules; rules != nil && rules.Layer.Version2 && !m.version.AcceptsVersion2 {
+		return pci.Rejectf(pci.RejectSchema, "data.layer: %s", module.Version2Inactive)
+	}
 	if err := checkMemoryProofSize(env); err != nil {
 		return err
 	}
@@ -374,7 +379,7 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	// The region's recovery key, which is for emergencies, acts as an operator, but only for actions that change the
 	// region itself, such as its voters.
 	byRecoveryKey := act.changesRegion() && m.region.IsRecoveryKey(key)
-	if byRecoveryKey || m.region.IsOperator(key) {
+	if byRecoveryKey || m.isLeadersLimitKey(env) || m.region.IsOperator(key) {
 		return sender{Sender: registry.Sender{Operator: true}}, nil
 	}
 

@@ -49,7 +49,7 @@ func TestWorkedExample(t *testing.T) {
 }
 
 func workedExample(t *testing.T) []example {
-	r := fsmrig.New(t, fsmtest.New(1, 3, fsmtest.Rules))
+	r := fsmrig.NewAtVersion4(t, fsmtest.New(1, 3, fsmtest.Rules))
 	a := r.RegisterAgent("alice")
 	opened := r.SubmitExpect(pci.Success, a.Sign("session.open", fsmrig.OpenData("s1"), ""))
 	r.SubmitExpect(pci.Success, a.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))

@@ -11,7 +11,7 @@ import (
 
 // LatestStateVersion is the latest state version that this binary supports. The genesis entry of a ledger sets the
 // initial version, and later entries can raise it.
-const LatestStateVersion = 4
+const LatestStateVersion = 5
 
 // headRecord is the state record with the region's global values, such as log time. Every entry changes it.
 type headRecord struct {

@@ -15,12 +15,21 @@ import (
 // differences from m.version and never compares numbers. CONTRIBUTING.md says how to add a version.
 type StateVersion struct {
 	Number  int64
-	Retired []string // actions of earlier versions that this one rejects
+	Retired []string // actions of other versions that this one rejects
+
+	// AcceptsVersion2 is true if a constitution or a region's layer may have "version: 2". Everything that this
+	// format changes follows from its rules, so the state of a region that never adopts it stays as it was.
+	AcceptsVersion2 bool
 }
 
 // KnownStateVersions returns the state versions that this program can execute, oldest first and without gaps. It must
 // keep every released version, because replaying a ledger from its first entry needs them all.
-func KnownStateVersions() []StateVersion { return []StateVersion{{Number: LatestStateVersion}} }
+func KnownStateVersions() []StateVersion {
+	return []StateVersion{
+		{Number: 4, Retired: []string{action.RegionLimitKey}},
+		{Number: 5, AcceptsVersion2: true},
+	}
+}
 
 // checkActionSupported rejects an action that this version of the state machine's rules has retired.
 func (v *StateVersion) checkActionSupported(name string) error {

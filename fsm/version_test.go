@@ -183,8 +183,8 @@ func TestStateVersion_UnknownStopsReplay(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for version, says := range map[string]string{"3": "create a new region", "5": "install a newer version of bizra"} {
-		forged := strings.Replace(string(entries[0]), `"state_version":4`, `"state_version":`+version, 1)
+	for version, says := range map[string]string{"3": "create a new region", "6": "install a newer version of bizra"} {
+		forged := strings.Replace(string(entries[0]), `"state_version":5`, `"state_version":`+version, 1)
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:   "a",
 			Document: func([32]byte) ([]byte, bool) { return r.Fed.Document.Canonical(), true },

@@ -54,6 +54,7 @@ const (
 func TestUpgrade_KeptDataDirsAreUnchanged(t *testing.T) {
 	want := map[string]string{
 		"state-4.tar.gz": "0ca9faf0dab30fc57b628ab15cb02d4bf33a97431bfbf130317f22959a68c145",
+		"state-5.tar.gz": "583f65e907ff735d5c5e82c12b3efb43114139eac86efaf7b48fdf48be5b25d9",
 	}
 
 	got := map[string]string{}

@@ -49,7 +49,7 @@ func (r *Region) scheduleErasures(receipts []fsm.Receipt) {
 	for i := range receipts {
 		rec := &receipts[i]
 		forgets := rec.Action == action.MemoryForget && rec.Record != ""
-		erases := rec.Action == action.AttachmentErase || forgets
+		erases := rec.Action == action.AttachmentErase || rec.Action == action.RegionLimitKey || forgets
 
 		// Ignore repeated proofs. Anybody can resubmit one, and an erasure may read every file.
 		if erases && rec.Accepted() && !rec.Repeated {

@@ -107,13 +107,13 @@ func (v *Versions) RegionVersion() int64 {
 // nodes of the region support but this binary does not. On a leader that could activate the next version, it also lists
 // the nodes and regions that block it.
 func (v *Versions) Status() (outcome.StateVersionStatus, error) {
-	s := outcome.StateVersionStatus{Known: v.Known}
+	status := outcome.StateVersionStatus{Known: v.Known}
 	err := fsm.WithView(v.State, func(view *fsm.View) error {
-		s.Active = view.StateVersion()
+		status.Active = view.StateVersion()
 		return nil
 	})
 	if err != nil && !errors.Is(err, fsm.ErrNoState) {
-		return s, err
+		return status, err
 	}
 
 	// Gossip reports a version for each region, including this one. A read replica has no Raft peers to learn it from.
@@ -123,13 +123,19 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 		latest = max(latest, known)
 	}
 
-	if latest > s.Known {
-		s.Newer = latest
+	status.Regions = map[string]int64{}
+	for _, name := range v.Document().RegionNames() {
+		status.Regions[name] = regions[name]
 	}
-	if v.canLeadUpgrade(s) {
-		s.WaitsFor = v.upgradeBlockers(s.Active+1, regions)
+	delete(status.Regions, v.Region)
+
+	if latest > status.Known {
+		status.Newer = latest
 	}
-	return s, nil
+	if v.canLeadUpgrade(status) {
+		status.WaitsFor = v.upgradeBlockers(status.Active+1, regions)
+	}
+	return status, nil
 }
 
 // canLeadUpgrade reports whether this node is the leader and supports a newer state version than the active one.

@@ -21,35 +21,74 @@ type limitUsage struct {
 	Used        int64 // in millionths
 }
 
+func usageKey(sharer string, rule *effect.Rule) []byte {
+	return stateLimitUsage.Key(sharer + "\x00" + rule.Name)
+}
+
+// inPeriod starts from zero in a new period of log time, the ledger's monotonic clock, or if the rule now measures
+// something else.
+func (u limitUsage) inPeriod(limit *effect.Limit, startMillis int64) limitUsage {
+	if u.StartMillis != startMillis || u.Per != limit.Per || u.Sum != limit.Sum {
+		return limitUsage{Sum: limit.Sum, Per: limit.Per, StartMillis: startMillis}
+	}
+	return u
+}
+
 // CountCall adds a call to the agent's usage of a rule's limit, rule.Above, which caps the number of calls or the sum
 // of one argument per period. It returns nil if the call fits, and otherwise how it exceeds the limit. It writes to
 // [module.Exec.Tx], so the count is rolled back if the proof is denied.
 func CountCall(
-	ex *module.Exec, agent *registry.Agent, call *toolcall.Call, rule *effect.Rule,
+	ex *module.Exec, agent *registry.Agent, call *toolcall.Call, analysis *outcome.Analysis, rule *effect.Rule,
 ) (*outcome.Excess, error) {
 	limit := &rule.Above
-	key := stateLimitUsage.Key(agent.Account() + "\x00" + rule.Name)
+	start, end := limit.Per.Bounds(ex.Now.LogMillis)
+	sharer, scope := sharerOf(agent, rule)
+	key := usageKey(sharer, rule)
+	if limit.Each != "" {
+		tag := analysis.TagFor(rule.Name)
+		if tag == "" {
+			return explainMissingTag(ex, analysis, rule)
+		}
+		key = tallyKey(end, sharer, tag)
+	}
+
 	var usage limitUsage
-	if _, err := kv.Load(ex.Tx, key, &usage); err != nil {
+	found, err := kv.Load(ex.Tx, key, &usage)
+	if err == nil && !found && limit.Each != "" {
+		err = dropEndedTallies(ex)
+	}
+	if err != nil {
 		return nil, err
 	}
 
-	// Start from zero in a new period of log time, the ledger's monotonic clock, or if the rule now measures something
-	// else.
-	start, end := limit.Per.Bounds(ex.Now.LogMillis)
-	if usage.StartMillis != start || usage.Per != limit.Per || usage.Sum != limit.Sum {
-		usage = limitUsage{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
-	}
-
+	usage = usage.inPeriod(limit, start)
 	excess := call.Excess(limit, usage.Used)
 	if excess != nil {
 		excess.Resets = outcome.Time(ex.Now.ClockAt(end))
+		excess.Across = scope
 	}
 
 	// Approved calls can exceed the limit indefinitely, so saturate the sum to prevent an overflow.
 	amount, _ := call.AmountFor(limit)
 	usage.Used = min(usage.Used+amount, 2*effect.AmountMax)
 	return excess, kv.Save(ex.Tx, key, &usage)
+}
+
+// sharerOf returns the key under which an agent's calls count toward a rule's limit, and the scope, unless that is the
+// agent.
+func sharerOf(agent *registry.Agent, rule *effect.Rule) (string, effect.Scope) {
+	// A program on a person's machine can get an agent of any name, and so can one that registers itself.
+	choosesName := agent.Attended || agent.SelfRegistered || agent.IsAdded()
+
+	// No account has an empty name.
+	switch scope := rule.SharedAcross(agent.SelfRegistered, choosesName); scope {
+	case effect.AcrossAll:
+		return "\x00", scope
+	case effect.AcrossOwner:
+		return agent.Payer() + "\x00", scope
+	default:
+		return agent.Account(), ""
+	}
 }
 
 // denialCounts counts the denied proofs of a key in one minute of log time.

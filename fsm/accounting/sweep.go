@@ -18,6 +18,7 @@ func (a *Accounts) Sweepers() []module.Sweeper {
 	return []module.Sweeper{
 		{Prefix: stateConduct, Sweep: a.sweepConduct},
 		{Prefix: stateLimitUsage, Sweep: sweepLimitUsage},
+		{Prefix: stateTally, Sweep: sweepTally},
 		{Prefix: stateDenialCounts, Sweep: sweepDenialCounts},
 		{Prefix: stateNumbering, Sweep: sweepNumbering},
 		{Prefix: stateReputation, Sweep: a.sweepReputation},

@@ -70,7 +70,28 @@ func readerOf(ex *module.Exec) reader {
 // approval under the named rules. An approval is void once this is false for its own rules.
 func (r reader) isSignerAuthorized(granted *approval, agent *registry.Agent, rules []string) (bool, error) {
 	signer, err := r.loadSigner(granted)
-	return err == nil && r.mayStillGrant(signer, granted, agent, rules), err
+	if err != nil {
+		return false, err
+	}
+	return r.isAuthorized(signer, granted, agent, rules)
+}
+
+// isAuthorized is [reader.isSignerAuthorized] for a signer that is loaded. If the rules need several approvers, all
+// those who signed before the approval was complete must still be authorized too.
+func (r reader) isAuthorized(
+	signer *registry.Sender, granted *approval, agent *registry.Agent, rules []string,
+) (bool, error) {
+	seats := r.seatsOf(rules)
+	if len(seats) == 1 {
+		return r.mayStillGrant(signer, granted, agent, seats[0]), nil
+	}
+
+	stored, err := r.loadSignatures(granted.Request)
+	if err != nil {
+		return false, err
+	}
+	seated, missing, err := r.fillSeats(seats, agent, append([]approval{*granted}, stored...))
+	return len(missing) == 0 && seated[0].Granted == granted.Granted && len(seats) <= effect.ApproversMax, err
 }
 
 // loadSigner returns the operator or agent that now has the ID of an approval's signer. Its key may differ from the one
@@ -84,8 +105,10 @@ func (r reader) loadSigner(granted *approval) (_ *registry.Sender, err error) {
 }
 
 // mayStillGrant reports whether signer, the result of [reader.loadSigner], still has the key that signed an approval,
-// and could grant it again under the named rules.
-func (r reader) mayStillGrant(signer *registry.Sender, granted *approval, agent *registry.Agent, rules []string) bool {
+// and could grant it again in a seat.
+func (r reader) mayStillGrant(
+	signer *registry.Sender, granted *approval, agent *registry.Agent, required approverRequirements,
+) bool {
 	active := signer.Operator && r.region.IsOperator(granted.ApproverKey)
 	if !signer.Operator {
 		// Revoking the approver voids the approval. The approval has its own expiry, so ignore the clock: at the
@@ -95,7 +118,6 @@ func (r reader) mayStillGrant(signer *registry.Sender, granted *approval, agent 
 
 	// An approval on behalf of a team must be single-use. Check that again, because the rule may have begun to require
 	// a team after the approval was granted.
-	required := r.requirementsOf(rules)
 	isReusableTeamApproval := required.needsTeam() && !granted.Once
 	return active && !isReusableTeamApproval && checkMayApprove(signer, agent, required) == nil
 }
@@ -136,7 +158,11 @@ func (r reader) loadAuthorized(agent *registry.Agent) (*accountApprovals, error)
 				return nil, err
 			}
 		}
-		if r.mayStillGrant(signers[granted.Approver], &granted, agent, granted.Rules) {
+		isAuthorized, err := r.isAuthorized(signers[granted.Approver], &granted, agent, granted.Rules)
+		if err != nil {
+			return nil, err
+		}
+		if isAuthorized {
 			authorized.List = append(authorized.List, granted)
 		}
 	}

@@ -96,6 +96,10 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 		return err
 	}
 
+	if seats := readerOf(ex).seatsOf(granted.Rules); len(seats) > 1 {
+		return addSignature(ex, from, granted, agent, call, seats, out)
+	}
+
 	// Drop the approvals whose signers are no longer authorized, so that those signed with a stolen key do not keep the
 	// list full.
 	stored, err := readerOf(ex).loadAuthorized(agent)
@@ -110,6 +114,9 @@ func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Actio
 		granted.Request = call.Entry
 		out.Ends = call.Entry
 		call.ApprovedMillis = granted.UntilMillis
+		if err := dropSignatures(ex, call.Entry); err != nil {
+			return err
+		}
 		if err := kv.Save(ex.Tx, requestKey(agent, call.Call), &call.request); err != nil {
 			return err
 		}
@@ -175,7 +182,7 @@ func checkGrant(
 	}
 
 	required := readerOf(ex).requirementsOf(granted.Rules)
-	if err := checkMayApprove(signer, agent, required); err != nil {
+	if err := checkMayTakeSeat(signer, agent, readerOf(ex).seatsOf(granted.Rules)); err != nil {
 		return err
 	}
 
@@ -213,7 +220,7 @@ func End(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Action,
 	// that only a team can approve.
 	withdraws := from.IsAgent() && from.Agent.ID == agent.ID
 	if !withdraws && checkMayApprove(from, agent, nil) != nil {
-		if err := checkMayApprove(from, agent, readerOf(ex).requirementsOf(call.Rules)); err != nil {
+		if err := checkMayTakeSeat(from, agent, readerOf(ex).seatsOf(call.Rules)); err != nil {
 			return err
 		}
 	}

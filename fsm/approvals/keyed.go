@@ -172,7 +172,7 @@ func reuseApproval(ex *module.Exec, attempt *Attempt) (bool, error) {
 	}
 
 	attempt.Outcome.Ruling = rulingWithApproval(call, attempt.Outcome.Ruling, outcome.ApprovalSigned, &spent.Approval)
-	return true, nil
+	return true, readerOf(ex).addOtherSigners(attempt, &spent.Approval)
 }
 
 // sweepKeyedCall forgets a key [MillisMax] after its window for retries. Until then, an equal call is a repeat.

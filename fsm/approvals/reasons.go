@@ -17,6 +17,8 @@ const (
 	reasonApprovesOther   = "approves-another-owner"
 	reasonApproverDiffers = "approver-not-demanded"
 	reasonApprovalNotOnce = "approval-not-once"
+	reasonSeatTaken       = "approver-not-needed"
+	reasonSeatsTooMany    = "approvers-too-many"
 	reasonRequestUnknown  = "request-unknown"
 	reasonRequestDiffers  = "request-differs"
 )
@@ -35,6 +37,9 @@ var sentences = map[string]string{
 	reasonApproverDiffers: "A rule restricts who can approve this call. `by: owner` requires an approver with the " +
 		"same owner as the agent. `by: team:NAME` requires an approver in that team with a different owner. " +
 		"An operator key satisfies neither. Use `bizra agent teams` to set an approver's teams.",
+	reasonSeatTaken: "The call still needs another person's signature: this person, or enough others of the same " +
+		"team, have signed. Run `bizra approve ID --show` to see who is missing.",
+	reasonSeatsTooMany:    "The call's rules require more than 8 signatures. Ask an operator to change them.",
 	reasonApprovalNotOnce: "Team approvals are single-use and apply to one call. Omit --for and --always.",
 	reasonRequestUnknown: "The request in data.request is no longer pending because its call has run, " +
 		"been withdrawn or changed. Run `bizra approve` to list pending approvals.",

@@ -343,6 +343,7 @@ func Sweepers() []module.Sweeper {
 	return []module.Sweeper{
 		{Prefix: stateRequest, Sweep: sweepRequest},
 		{Prefix: stateKeyedCall, Sweep: sweepKeyedCall},
+		{Prefix: stateSignatures, Sweep: sweepSignatures},
 		{Prefix: stateSpentApproval, Sweep: sweepSpentApproval},
 	}
 }

@@ -78,6 +78,9 @@ func Spend(ex *module.Exec, attempt *Attempt) error {
 		kind = outcome.ApprovalStanding
 	}
 	attempt.Outcome.Ruling = rulingWithApproval(attempt.Call, attempt.Outcome.Ruling, kind, used)
+	if err := readerOf(ex).addOtherSigners(attempt, used); err != nil {
+		return err
+	}
 
 	if !used.Once && attempt.action() != action.MemoryStore {
 		return nil

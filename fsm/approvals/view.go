@@ -113,6 +113,10 @@ type Request struct {
 	Message string   // of these rules
 	By      []string // who may approve now, sorted; see [effect.Rule.By]
 
+	// These are set only if several people must sign.
+	Signed  []outcome.Signature // the valid signatures so far
+	Missing []string            // one value of By for each signature that is still needed
+
 	Approver   string // agent_id of who approved or rejected the call
 	ApprovedBy string // its owner, or an operator's name
 	Decided    int64  // index of the entry that did
@@ -245,7 +249,7 @@ func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, no
 		}
 		signer.Agent = *approver
 	}
-	return checkMayApprove(&signer, agent, v.requirementsOf(rules)) == nil, nil
+	return checkMayTakeSeat(&signer, agent, v.seatsOf(rules)) == nil, nil
 }
 
 // MayDecide is like [View.MayApprove], but also true for a key that could only reject the call; see [End].
@@ -289,6 +293,17 @@ func (v View) describeRequest(call *callState, now module.Time) (*Request, error
 		described.readTerms(recorded, call.Memory)
 	} else if !errors.Is(err, merkle.ErrPruned) {
 		return nil, err
+	}
+
+	if seats := v.seatsOf(call.Rules); len(seats) > 1 && isOpenRequest(call.state) {
+		signed, err := v.loadUnexpiredSignatures(agent, call, now)
+		if err != nil {
+			return nil, err
+		}
+		if signed, described.Missing, err = v.fillSeats(seats, agent, signed); err != nil {
+			return nil, err
+		}
+		described.Signed = listSignatures(signed, 0)
 	}
 
 	switch call.state {

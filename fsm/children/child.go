@@ -55,8 +55,8 @@ func (c *childRecord) signerDocument() *federation.Document {
 // Register applies child.register, which adds a child federation under a name that was never used. A child records its
 // certificates in this region's ledger. act contains its federation document.
 func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
-	c := &childRecord{Name: act.Name}
-	taken, err := kv.Has(ex.Tx, stateChild.Key(c.Name))
+	child := &childRecord{Name: act.Name}
+	taken, err := kv.Has(ex.Tx, stateChild.Key(child.Name))
 	if err != nil {
 		return err
 	}
@@ -68,6 +68,9 @@ func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction
 	if err != nil {
 		return module.DenyUnrecorded(pci.RejectSchema, "data.document: %.400s", err)
 	}
+	if !ex.CanRead(doc) {
+		return module.DenyUnrecorded(pci.RejectSchema, "data.document: %s", module.Version2Inactive)
+	}
 
 	// A federation cannot be its own child.
 	isOther := func(r federation.Region) bool { return !isOwnRegion(ex, doc.Name, r.Name, r.CosignKey) }
@@ -78,7 +81,7 @@ func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction
 	if err := adjustChildCount(ex, 1); err != nil {
 		return err
 	}
-	return saveDocument(ex, agents, c, doc)
+	return saveDocument(ex, agents, child, doc)
 }
 
 // isOwnRegion reports whether a region that a child federation lists is really one of this federation's. A key alone
@@ -157,7 +160,7 @@ func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.
 	// Do not follow a restart, by which a child drops lost regions without a quorum's signatures.
 	const vouched = false
 	next, err := a.CheckStep(current, vouched)
-	if err != nil {
+	if err != nil || !ex.CanRead(next) {
 		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
 	}
 

@@ -137,6 +137,9 @@ func (c *Chain) checkNextDocument(
 	}
 
 	next, err := parseSuccessor(ex.Doc, text, a)
+	if err == nil && !ex.CanRead(next) {
+		err = pci.Rejectf(pci.RejectSchema, "%s", module.Version2Inactive)
+	}
 
 	// These two checks depend on this region's own state, which must not stop what a quorum has decided.
 	if err == nil && !decided {

@@ -67,7 +67,7 @@ func mayPrepare(ex *module.Exec, cmd *StepCommand) (bool, error) {
 		return false, nil
 	}
 	next, err := federation.Parse(cmd.Document)
-	if err != nil || ex.Doc.CheckSuccessor(next) != nil {
+	if err != nil || !ex.CanRead(next) || ex.Doc.CheckSuccessor(next) != nil {
 		return false, nil //nolint:nilerr // every replica rejects it
 	}
 

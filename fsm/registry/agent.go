@@ -76,6 +76,9 @@ func (a *Agent) Who() effect.Who {
 	return who
 }
 
+// IsAdded reports whether the holder of another key, such as a workstation, has added the agent.
+func (a *Agent) IsAdded() bool { return a.Admitted != nil && a.Admitted.Holder != a.PublicKey }
+
 // SharedOwner is the owner that all self-registered agents are charged to. Otherwise each new key would get a new
 // limit. No other owner's name contains a colon.
 const SharedOwner = ":self-registered"

@@ -47,7 +47,8 @@ func (c *Call) CollectFacts(known *Context, out *outcome.Details, count CountFun
 	out.Added = c.mergeEvidence(policy, known.Analysis, &facts)
 	facts.EffectsUnknown = areAllUnknown(c.Effects)
 	facts.EffectsPartial = slices.ContainsFunc(c.Effects, effect.Effect.IsUnknown)
-	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, c.toEffectCall(known.Who))
+	call := c.toEffectCall(known.Who)
+	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, call) || effect.NeedsInput(policy.Rules, call)
 
 	verdict := c.ApplyRules(policy.Rules, known.Who, out, count)
 	facts.RuleDenies = verdict == effect.Deny

@@ -111,9 +111,19 @@ func (c *Call) Excess(limit *effect.Limit, used int64) *outcome.Excess {
 		return nil
 	}
 
-	excess := &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Used: used}
+	excess := Uncountable(limit)
+	excess.Used = used
 	if valid {
 		excess.Asked = &amount
+	}
+	return excess
+}
+
+// Uncountable returns how a call exceeds a limit if it lacks an argument that the limit needs.
+func Uncountable(limit *effect.Limit) *outcome.Excess {
+	excess := &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Each: limit.Each}
+	if scope := limit.Scope(); scope != effect.AcrossAgent {
+		excess.Across = scope
 	}
 	return excess
 }

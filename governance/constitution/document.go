@@ -16,8 +16,16 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Version is the version of the constitution format.
-const Version = 1
+// Version is the latest version of the constitution format. See [effect.Rule.Version2] for what it changes.
+const Version = 2
+
+// versionNumber returns the value of the field "version".
+func versionNumber(isVersion2 bool) *int64 {
+	if isVersion2 {
+		return new(int64(2))
+	}
+	return new(int64(1))
+}
 
 // Limits on the size of a constitution.
 const (
@@ -55,9 +63,10 @@ const (
 
 const digestDomain = "bizra-constitution-v1:"
 
-// Constitution is a parsed constitution in format version 1. The zero value is not valid; start with [Default]. A
+// Constitution is a parsed constitution. The zero value is not valid; start with [Default]. A
 // constitution is replicated state and is never read from a node's local configuration.
 type Constitution struct {
+	Version2   bool `json:",omitempty"` // the format is version 2
 	Thresholds Thresholds
 	Limits     Limits
 	Budget     Budget
@@ -183,8 +192,7 @@ func (c *Constitution) Canonical() []byte {
 		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)
 		m.Object("thresholds", c.Thresholds.writeFields)
 		writeTools(m, c.Tools)
-		version := int64(Version)
-		m.Int("version", &version)
+		m.Int("version", versionNumber(c.Version2))
 	})
 }
 
@@ -227,10 +235,16 @@ func writeLabels(m *pci.Fields, labels map[string][]string) {
 func writeRule(rule *effect.Rule, fields *pci.Fields) {
 	if rule.Above.IsSet() {
 		fields.Object("above", func(fields *pci.Fields) {
+			writeOptionalString(fields, "across", string(rule.Above.Across))
+			writeOptionalStrings(fields, "each", rule.Above.EachNames())
 			fields.Float("limit", new(float64(rule.Above.Most)/effect.AmountUnit))
 			writeOptionalString(fields, "per", string(rule.Above.Per))
 			writeOptionalString(fields, "sum", rule.Above.Sum)
 		})
+	}
+
+	if rule.Approvers != 0 {
+		fields.Int("approvers", &rule.Approvers)
 	}
 
 	// Canonical order puts two fields between "ask" and "deny", of which a rule has one.

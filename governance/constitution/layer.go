@@ -14,6 +14,8 @@ import (
 type Layer struct {
 	Labels map[string][]string // additional patterns for new or existing labels
 	Rules  []effect.Rule       // names are prefixed with the layer
+
+	Version2 bool `json:",omitempty"` // the format is version 2
 }
 
 // ParseLayer parses a layer, the rules that a region, user or project adds to the federation's, from YAML or JSON. Its
@@ -62,7 +64,7 @@ func readLayer(root *node, kind effect.Layer, inherited map[string][]string) (*L
 		}
 	}
 
-	layer := &Layer{Labels: mergeLabels(parser.readLabels(m.get("labels")), nil)}
+	layer := &Layer{Labels: mergeLabels(parser.readLabels(m.get("labels")), nil), Version2: parser.isVersion2}
 	layer.Rules = parser.readRules(m.get("rules"), kind, mergeLabels(layer.Labels, inherited))
 
 	// Declare each inherited label that a rule uses, so that the layer stays valid when other layers change.
@@ -109,7 +111,7 @@ func (l *Layer) Canonical() []byte {
 	return pci.AppendObject(nil, func(m *pci.Fields) {
 		writeLabels(m, l.Labels)
 		pci.List(m, "rules", &l.Rules, RulesMax, writeRule)
-		m.Int("version", new(int64(Version)))
+		m.Int("version", versionNumber(l.Version2))
 	})
 }
 

@@ -100,6 +100,7 @@ func ParseCanonical(text []byte) (*Constitution, error) {
 // reader converts a document's nodes to typed values. It collects problems instead of stopping at the first.
 type reader struct {
 	problems    Problems
+	isVersion2  bool     // set by checkVersion
 	sourceLines [][]rune // set only while converting YAML; see startsWithTagIndicator
 }
 
@@ -152,6 +153,12 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		doc.Rules = appendInheritedRules(doc.Rules, base.Rules)
 	}
 
+	// Inherited rules have the version of the document, as they do when its canonical form is read.
+	doc.Version2 = parser.isVersion2
+	for i := range doc.Rules {
+		doc.Rules[i].Version2 = doc.Version2
+	}
+
 	// "disclose" selects the calls whose input must be sent to the region. A list, even an empty one, replaces the
 	// default.
 	if list := fields.get("disclose"); list != nil {
@@ -187,11 +194,12 @@ func (r *reader) checkVersion(root *node) bool {
 	case root.kind != mapNode:
 		return true // the caller reports that the document is not a mapping
 	case at == nil:
-		r.addProblem(root, "version", "is required: this binary supports version %d", Version)
+		r.addProblem(root, "version", "is required: this binary supports versions 1 to %d", Version)
 	default:
 		m.readInt("version", &version, 0, math.MaxInt64)
-		if version != Version && len(r.problems) == 0 {
-			r.addProblem(at, "version", "%d is not supported: this binary supports version %d; "+
+		r.isVersion2 = version == 2
+		if (version < 1 || version > Version) && len(r.problems) == 0 {
+			r.addProblem(at, "version", "%d is not supported: this binary supports versions 1 to %d; "+
 				"a newer version of bizra may be able to read it",
 				version, Version)
 		}

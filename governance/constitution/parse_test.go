@@ -155,7 +155,7 @@ func TestParseCanonical_RejectsNonCanonicalInput(t *testing.T) {
 		"not sorted":    strings.Replace(string(text), `"where":["home","project",`, `"where":["project","home",`, 1),
 		"no list":       strings.Replace(string(text), `"does":["delete"]`, `"does":"delete"`, 1),
 		"unknown field": strings.Replace(string(text), `"version":1`, `"version":1,"x":1`, 1),
-		"version":       strings.Replace(string(text), `"version":1`, `"version":2`, 1),
+		"version":       strings.Replace(string(text), `"version":1`, `"version":3`, 1),
 		"bad rule":      strings.Replace(string(text), `"does":["delete"]`, `"does":["paint"]`, 1),
 		"duplicate":     strings.Replace(string(text), `"version":1`, `"version":1,"version":1`, 1),
 		"no object":     `[]`,

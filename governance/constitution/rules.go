@@ -50,20 +50,24 @@ func (r *reader) readLabels(n *node) map[string][]string {
 
 // readRules reads the optional "rules" list. layer says whose rules they are: the federation's, or those of a region,
 // person or project. labels holds the labels that the rules can refer to.
-func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]string) []effect.Rule {
-	elems := r.asSequence(n, "rules", RulesMax)
+func (r *reader) readRules(list *node, layer effect.Layer, labels map[string][]string) []effect.Rule {
+	elems := r.asSequence(list, "rules", RulesMax)
 	rules := make([]effect.Rule, 0, len(elems))
 	for i, e := range elems {
 		m := r.asMapping(e, fmt.Sprintf("rules[%d]", i),
-			"name", "deny", "ask", "when", "above", "by", "within", "audit", "message")
+			"name", "deny", "ask", "when", "above", "by", "approvers", "within", "audit", "message")
 		if m == nil {
 			continue
 		}
 
-		rule := effect.Rule{Name: m.readRuleName(layer, rules)}
+		rule := effect.Rule{Name: m.readRuleName(layer, rules), Version2: r.isVersion2}
 		m.readDecisionAndMatch(&rule, labels)
 		m.readCondition(&rule)
 		m.readLimit(&rule.Above)
+		if rule.Above.Scope() == effect.AcrossAll && len(rule.Match.Who) == 0 {
+			r.addProblem(m.get("above"), m.fieldPath("above"), "is shared, so the rule must name its agents with who, "+
+				"such as team:support: each of them can use up the limit, and learn how much is used")
+		}
 		m.readApprovers(&rule)
 		m.readBool("audit", &rule.Audit)
 		m.readString("message", &rule.Message, MessageBytesMax)
@@ -72,7 +76,7 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 		rules = append(rules, rule)
 	}
 
-	r.checkRuleTotals(n, rules)
+	r.checkRuleTotals(list, rules)
 	return rules
 }
 
@@ -238,7 +242,7 @@ func (m *mapping) readCondition(rule *effect.Rule) {
 // readLimit reads a rule's optional "above" field: a cap per period on the number of calls or on the sum of an
 // argument.
 func (m *mapping) readLimit(limit *effect.Limit) {
-	above := m.r.asMapping(m.get("above"), m.fieldPath("above"), "sum", "limit", "per")
+	above := m.r.asMapping(m.get("above"), m.fieldPath("above"), "sum", "limit", "per", "each", "across")
 	if above == nil {
 		return
 	}
@@ -249,6 +253,19 @@ func (m *mapping) readLimit(limit *effect.Limit) {
 	if limit.Per != "" && !limit.Per.IsValid() {
 		m.r.addProblem(above.get("per"), above.fieldPath("per"),
 			"is %q, but must be minute, hour, day or month", limit.Per)
+	}
+
+	above.requireVersion2("each", "across")
+	each := slices.Sorted(slices.Values(above.readStringSet("each", effect.EachMax, effect.ArgumentBytesMax)))
+	limit.Each = strings.Join(each, ",")
+	if !slices.Equal(limit.EachNames(), each) || strings.Contains(limit.Each, ".") {
+		m.r.addProblem(above.get("each"), above.fieldPath("each"),
+			"must be names of top-level arguments, as in [customer, currency]")
+	}
+	above.readString("across", (*string)(&limit.Across), NameBytesMax)
+	if !slices.Contains([]effect.Scope{effect.AcrossAgent, effect.AcrossOwner, effect.AcrossAll}, limit.Scope()) {
+		m.r.addProblem(above.get("across"), above.fieldPath("across"),
+			"is %q, but must be agent, owner or all: to limit a team, select it with who, and use all", limit.Across)
 	}
 
 	// The limit is stored as an integer, in millionths (AmountUnit), so that all replicas compute the same sums.
@@ -274,6 +291,14 @@ func (m *mapping) readApprovers(rule *effect.Rule) {
 	if rule.By != "" && rule.By != effect.ByOwner && effect.CheckTeam(rule.ApproverTeam()) != nil {
 		m.r.addProblem(m.get("by"), m.fieldPath("by"),
 			"is %q, but must be owner, or one team such as team:finance", rule.By)
+	}
+
+	m.requireVersion2("approvers")
+	if at := m.get("approvers"); at != nil {
+		m.readInt("approvers", &rule.Approvers, 1, effect.ApproversMax)
+		if rule.ApproverTeam() == "" {
+			m.r.addProblem(at, m.fieldPath("approvers"), "needs a team in by, such as team:finance")
+		}
 	}
 
 	if at := m.get("within"); at != nil {
@@ -346,4 +371,13 @@ func convertStrings[T ~string](words []string) []T {
 		values[i] = T(word)
 	}
 	return values
+}
+
+// requireVersion2 reports those of the fields that a mapping has although the document's version is 1.
+func (m *mapping) requireVersion2(fields ...string) {
+	for _, field := range fields {
+		if at := m.get(field); at != nil && !m.r.isVersion2 {
+			m.r.addProblem(at, m.fieldPath(field), "needs version: 2 at the top of the file")
+		}
+	}
 }

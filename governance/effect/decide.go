@@ -48,6 +48,7 @@ func Decide(rules []Rule, call Call) Decision {
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
 		rule := &rules[i]
+		tool.mayBeBare = rule.Version2
 		effectIndex, selected := rule.Match.selectsCall(&call, tool, labels)
 		if !selected || call.isConditionCleared(rule) {
 			continue
@@ -78,13 +79,27 @@ func Decide(rules []Rule, call Call) Decision {
 	return decision
 }
 
+// NeedsInput reports whether an enforced rule that selects a call counts each value of one of its arguments.
+func NeedsInput(rules []Rule, call Call) bool {
+	for i := range rules {
+		if rule := &rules[i]; rule.Above.Each != "" && !rule.Audit {
+			tool := newToolName(call.Tool)
+			tool.mayBeBare = true
+			if _, selected := rule.Match.selectsCall(&call, tool, call.labelsByEffect()); selected {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // denyIfTeamsConflict turns the decision into a denial if two of the rules that require approval (d.Asking) name
-// different teams as the approver. An approval has only one signature, so it could never satisfy both.
+// different teams as the approver. That is so only in format version 1, where one person satisfies all rules.
 func (d *Decision) denyIfTeamsConflict(rules []Rule) {
 	first := -1
 	for _, i := range d.Asking {
 		switch {
-		case rules[i].ApproverTeam() == "":
+		case rules[i].ApproverTeam() == "", rules[i].Version2:
 		case first < 0:
 			first = i
 		case rules[i].By != rules[first].By:
@@ -101,7 +116,8 @@ func (d *Decision) denyIfTeamsConflict(rules []Rule) {
 func ExplainConflict(rule, other string) string {
 	return fmt.Sprintf("The rules %s and %s require different approvers, but a call can have only one. "+
 		"A team replaces the approvers of a rule without one only if the region can confirm that the team's rule "+
-		"applies. Ask an operator to give both rules the same `by`, or to change one of them.", rule, other)
+		"applies. Ask an operator to give both rules the same `by`, or to change one of them. "+
+		"In a policy with `version: 2`, two teams both sign.", rule, other)
 }
 
 // FindApproverRule returns the first enforced rule that selects the call and specifies its approver, or nil. It ignores

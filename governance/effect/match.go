@@ -111,9 +111,9 @@ func (m *Match) NamesEffects() bool {
 	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost || m.TargetOrigin != ""
 }
 
-// selectsAgent reports whether who satisfies m.Who and m.UnlessWho. An unknown (nil) agent could be anyone, so it is
+// SelectsAgent reports whether who satisfies m.Who and m.UnlessWho. An unknown (nil) agent could be anyone, so it is
 // always selected.
-func (m *Match) selectsAgent(who *Who) bool {
+func (m *Match) SelectsAgent(who *Who) bool {
 	if who == nil {
 		return true
 	}
@@ -128,7 +128,10 @@ func ToolMatches(pattern, tool string) bool {
 }
 
 // toolName is the name of a tool with its [VisibleName], which takes too long to compute for each pattern.
-type toolName struct{ exact, visible string }
+type toolName struct {
+	exact, visible string
+	mayBeBare      bool // a pattern may also name an MCP tool without its server
+}
 
 func newToolName(tool string) toolName {
 	return toolName{exact: tool, visible: VisibleName(tool)}
@@ -139,7 +142,22 @@ func (t toolName) matchesLoosely(pattern string) bool {
 	if matchesIgnoringCase(pattern, t.exact) {
 		return true
 	}
-	return len(t.visible) < len(t.exact) && matchesIgnoringCase(pattern, t.visible)
+	return (len(t.visible) < len(t.exact) && matchesIgnoringCase(pattern, t.visible)) || t.matchesBare(pattern)
+}
+
+// matchesBare reports whether a pattern matches the TOOL in mcp__SERVER__TOOL. Both names may contain the separator.
+func (t toolName) matchesBare(pattern string) bool {
+	const prefix, separator = "mcp__", "__"
+	if !t.mayBeBare || !matchesIgnoringCase(prefix+"*", t.visible) || pattern == ModelTool || pattern == MemoryTool {
+		return false
+	}
+
+	for at := len(prefix) + 1; at < len(t.visible); at++ {
+		if bare, found := strings.CutPrefix(t.visible[at:], separator); found && matchesIgnoringCase(pattern, bare) {
+			return true
+		}
+	}
+	return false
 }
 
 // selectsTool reports whether tool satisfies m.Tool and m.UnlessTool. Selection ignores case and invisible characters,
@@ -257,7 +275,7 @@ func (m *Match) selectsVerb(e *Effect) bool {
 // selectsCall reports whether m selects the call, and returns the index of the matching effect, or -1 if m has no
 // effect selectors or does not match. The caller precomputes the call's tool name and [Call.labelsByEffect].
 func (m *Match) selectsCall(call *Call, tool toolName, labels [][]string) (effectIndex int, selected bool) {
-	if !m.selectsTool(tool) || !m.selectsAgent(call.Who) {
+	if !m.selectsTool(tool) || !m.SelectsAgent(call.Who) {
 		return -1, false
 	}
 	if !m.NamesEffects() {

@@ -51,7 +51,15 @@ type Rule struct {
 	// is also sufficient.
 	By           string `json:",omitempty"`
 	WithinMillis int64  `json:",omitempty"` // approval timeout; see [Rule.WaitMillis]
+	Approvers    int64  `json:",omitempty"` // how many people of the team must sign; 0 means one
+
+	// Version2 is true for a rule from a file with "version: 2". Its approver signs in addition to those of other
+	// rules, its tools' names also select MCP tools, and a program gets no other share of its limit by another name.
+	Version2 bool `json:",omitempty"`
 }
+
+// ApproversMax is the number of signatures that one call can require. More would not fit in its entry.
+const ApproversMax = 8
 
 // ByOwner is the value of [Rule.By] for an approver of the agent's owner.
 const ByOwner = "owner"
@@ -152,6 +160,48 @@ type Limit struct {
 	Sum  string // name of the argument; "" counts calls
 	Most int64  // maximum in millionths, even when counting calls
 	Per  Period
+
+	// Each has the names of the arguments whose values get a counter each, sorted and separated by commas.
+	Each   string `json:",omitempty"`
+	Across Scope  `json:",omitempty"`
+}
+
+// EachMax is the number of arguments that [Limit.Each] can name.
+const EachMax = 4
+
+// Scope says which agents share the counters of a limit.
+type Scope string
+
+// The scopes of a limit. The default is [AcrossAll] for a limit with [Limit.Each], and otherwise [AcrossAgent].
+const (
+	AcrossAgent Scope = "agent"
+	AcrossOwner Scope = "owner"
+	AcrossAll   Scope = "all" // all agents of the region that the rule selects
+)
+
+// Scope returns l.Across, or its default.
+func (l *Limit) Scope() Scope {
+	if l.Each != "" {
+		return cmp.Or(l.Across, AcrossAll)
+	}
+	return cmp.Or(l.Across, AcrossAgent)
+}
+
+// SharedAcross returns the agents with which one shares the counter of the rule's limit. choosesName is true for an
+// agent that could get another name without an operator.
+func (r *Rule) SharedAcross(isSelfRegistered, choosesName bool) Scope {
+	switch scope := r.Above.Scope(); {
+	case scope == AcrossAll && !isSelfRegistered: // a stranger must not use up the others' limit
+		return AcrossAll
+	case scope != AcrossAgent, r.Version2 && choosesName:
+		return AcrossOwner
+	}
+	return AcrossAgent
+}
+
+// EachNames returns the names in l.Each.
+func (l *Limit) EachNames() []string {
+	return strings.FieldsFunc(l.Each, func(r rune) bool { return r == ',' })
 }
 
 // IsSet reports whether there is a limit.

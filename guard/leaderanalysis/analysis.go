@@ -47,6 +47,7 @@ func (a *Analyzer) Analyze(data pci.Value, attachments []attachment.Attachment, 
 // Engine analyzes calls under changing policies, for a leader or an auditor. It is safe for concurrent use.
 type Engine struct {
 	conditions *condition.Cache
+	replayed   tagHistory
 }
 
 // NewEngine returns an engine.

@@ -66,6 +66,11 @@ func (e *Engine) Replay(
 	isOtherPolicy := recorded.Policy != repeated.Policy
 	switch {
 	case reflect.DeepEqual(repeated, recorded), factsOf(repeated) == factsOf(recorded): // the first is faster
+		if !isOtherPolicy {
+			if err := e.replayed.check(recorded.Tags, repeated.Values); err != nil {
+				return "", err
+			}
+		}
 		return Confirmed, nil
 	case isOtherPolicy && factsOf(repeated) == factsOf(commonPart(recorded, repeated)):
 		return OtherRules, nil // a region's own rules can only add conditions and amounts
@@ -115,12 +120,13 @@ func commonPart(one, other *outcome.Analysis) *outcome.Analysis {
 	return &common
 }
 
-// factsOf returns an analysis as JSON, without its versions.
+// factsOf returns an analysis as JSON, without its versions, and without the tags, which need a secret.
 func factsOf(found *outcome.Analysis) string {
 	text, _ := json.Marshal(struct { // these types cannot fail
 		*outcome.Analysis
 		Guard  string `json:"guard,omitempty"`
 		Policy string `json:"policy,omitempty"`
+		Tags   string `json:"tags,omitempty"`
 	}{Analysis: found})
 	return string(text)
 }

@@ -32,6 +32,7 @@ func (c *call) evaluateRules() {
 	})
 
 	c.result.Amounts = c.readAmounts(decision.Counted)
+	c.result.Values = c.readValues(decision.Counted)
 	for _, id := range slices.Sorted(maps.Keys(evaluated.holds)) {
 		if evaluated.holds[id] {
 			c.result.Held = append(c.result.Held, id)

@@ -41,6 +41,7 @@ const (
 	AccessRegister    = "access.register" // a workstation registers an agent
 	RegionVoter       = "region.voter"
 	RegionRules       = "region.rules"
+	RegionLimitKey    = "region.limitkey" // starts the month's key for limits that count each value of an argument
 	RegionRecover     = "region.recover"
 	RegionReopen      = "region.reopen"      // a recovered region resumes serving all clients
 	RegionConfirm     = "region.confirm"     // restarts the lock on another region
@@ -206,6 +207,10 @@ var actionTable = []Info{
 	{
 		Name: AgentTeams, Senders: Operators, Revokes: true,
 		Words: Words{Do: "set", Did: "set", Object: "the teams of an agent", BeforeName: "the teams of"},
+	},
+	{
+		Name: RegionLimitKey, Senders: Operators,
+		Words: Words{Do: "replace", Did: "replaced", Object: "the key of the limits"},
 	},
 	{
 		Name: AttachmentErase, Senders: Operators, Revokes: true,

@@ -54,6 +54,8 @@ type Approval struct {
 	Person   string `json:"person,omitempty"`   // the approver's owner or an operator's name; only for display
 	Key      string `json:"key,omitempty"`      // signing key, in hexadecimal
 	Index    int64  `json:"index,omitempty"`    // index of the approval.grant entry
+	// Also names those who signed before, if several had to. That is the region's record, without signatures.
+	Also []string `json:"also,omitempty"`
 	// Bound is true if the approver signed the digest of this call's input. If it is false, the agent could have run
 	// the call with different arguments from the ones the approver reviewed.
 	Bound bool `json:"bound,omitempty"`
@@ -312,6 +314,7 @@ func (v *bundleVerifier) provenApproval() *Approval {
 		Kind:     ruling.Approval,
 		Approver: ruling.Approver,
 		Person:   ruling.ApprovedBy,
+		Also:     outcome.Signers(ruling.Also),
 		Key:      hex.EncodeToString(v.approvalEntry.Envelope.Sender.PublicKey[:]),
 		Index:    v.approvalEntry.Index,
 		Bound:    !isStanding(v.approvalEntry) && hasReceivedInput(recorded),

@@ -3,6 +3,7 @@ package entry
 import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // ErasedAttachmentsMax is the maximum number of attachments that one entry can list.
@@ -64,6 +65,10 @@ func ReadErasure(data *pci.Object) Erasure {
 // Erasure returns the attachments (off-ledger texts) that the entry erased with attachment.erase. ok is false for other
 // entries; see also [Entry.ForgottenMemory].
 func (e *Entry) Erasure() (erased Erasure, ok bool) {
+	if e.Accepted(action.RegionLimitKey) {
+		previous := ReadLimitKey(pci.ReadObject(e.Envelope.Payload.Data)).Previous
+		return Erasure{Attachments: [][32]byte{previous}, Index: e.Index}, previous != [32]byte{}
+	}
 	if !e.Accepted(action.AttachmentErase) {
 		return erased, false
 	}
@@ -71,4 +76,22 @@ func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	erased = ReadErasure(pci.ReadObject(e.Envelope.Payload.Data)) // an accepted proof is well formed
 	erased.Index = e.Index
 	return erased, true
+}
+
+// LimitKey is the payload.data of region.limitkey. The key is the salt of an attachment, so it is replicated, backed up
+// and erased like any attachment, and never reaches another region.
+type LimitKey struct {
+	Key      [32]byte // digest of that attachment
+	Previous [32]byte // digest of the key that it replaces and erases; zero for the first
+}
+
+// ReadLimitKey reads the payload.data of region.limitkey. It reports errors with [pci.Object.Failf].
+func ReadLimitKey(data *pci.Object) (key LimitKey) {
+	value, _ := data.Any("key")
+	digest, isDigest := attachment.ParseDigest(value)
+	if !isDigest || !pci.DecodeHex(key.Previous[:], data.Text("previous", 64)) || digest.SHA256 == key.Previous {
+		data.Failf("data.key must be the digest of a new attachment, and data.previous the SHA-256 of the last one")
+	}
+	key.Key = digest.SHA256
+	return key
 }

@@ -107,7 +107,7 @@ func TestParse_RejectsInvalidDocuments(t *testing.T) {
 		{"single_owner false", strings.Replace(good, `"voters":`, `"single_owner":false,"voters":`, 1), "omitted if false"},
 		{"newer format", strings.Replace(good, `"format":1`, `"format":3`, 1), "a newer version of bizra may be able to read it"},
 		{"newer constitution", strings.Replace(good, `},"version":1}`, `},"version":9}`, 1), "a newer version of bizra may be able to read it"},
-		{"older constitution", strings.Replace(good, `},"version":1}`, `},"version":0}`, 1), "supports version 1"},
+		{"older constitution", strings.Replace(good, `},"version":1}`, `},"version":0}`, 1), "supports versions 1 to 2"},
 		{"no constitution", "{" + after(good, `},"format"`, `"format"`), "constitution is required"},
 		{"constitution without a field", strings.Replace(good, `"snr_min":0.85,`, "", 1), "not in canonical form"},
 		{"rule that cannot be", change(func(d *federation.Document) {

@@ -42,6 +42,32 @@ type Analysis struct {
 	// and Held lists all others.
 	Cleared []string `json:"cleared,omitempty"`
 	Held    []string `json:"held,omitempty"`
+
+	// Tags name the counters of the selecting rules that limit each value of an argument, sorted by rule. A rule has
+	// none if the call lacks a usable value.
+	Tags []Tag `json:"tags,omitempty"`
+	// Values has those values by rule, for the leader to make the tags from. It is never encoded.
+	Values map[string]string `json:"-" cbor:"-"`
+}
+
+// Tag stands for the values of a call's arguments under one rule in one period. It is an HMAC, so that nobody without
+// the region's secret can test a guess, or link the calls of different periods.
+type Tag struct {
+	Key   int64  `json:"key"` // index of the region.limitkey entry
+	Rule  string `json:"rule"`
+	Start int64  `json:"start"` // of the period, in log time
+	Tag   string `json:"tag"`   // 32 hexadecimal digits, or "" if the leader has lost the key
+}
+
+// TagFor returns the tag for a rule, or "" if there is none or a is nil.
+func (a *Analysis) TagFor(rule string) string {
+	if a == nil {
+		return ""
+	}
+	if i := slices.IndexFunc(a.Tags, func(tag Tag) bool { return tag.Rule == rule }); i >= 0 {
+		return a.Tags[i].Tag
+	}
+	return ""
 }
 
 // Gap is the reason that an analysis is incomplete. It is empty if the analysis is complete.
@@ -105,6 +131,14 @@ func (a *Analysis) Fields(m *pci.Fields) {
 	if a.ReadOnly || m.Has("read_only") {
 		m.Bool("read_only", &a.ReadOnly)
 	}
+	if len(a.Tags) > 0 || m.Has("tags") {
+		pci.List(m, "tags", &a.Tags, amountsMax, func(tag *Tag, m *pci.Fields) {
+			m.Int("key", &tag.Key)
+			m.Text("rule", &tag.Rule, ruleBytesMax)
+			m.Int("start", &tag.Start)
+			m.Text("tag", &tag.Tag, 32)
+		})
+	}
 }
 
 // Check returns the encoded size in bytes of the leader's analysis of a tool call's input, or an error if the analysis
@@ -140,6 +174,9 @@ func (a *Analysis) Check() (size int, err error) {
 func (a *Analysis) hasOnlyValidUTF8() bool {
 	invalid := func(text string) bool { return !utf8.ValidString(text) }
 	if invalid(a.Guard) || invalid(a.Policy) {
+		return false
+	}
+	if slices.ContainsFunc(a.Tags, func(tag Tag) bool { return invalid(tag.Rule) || invalid(tag.Tag) }) {
 		return false
 	}
 	if slices.ContainsFunc(a.Cleared, invalid) || slices.ContainsFunc(a.Held, invalid) {

@@ -1,6 +1,8 @@
 package outcome
 
 import (
+	"crypto/sha256"
+
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/market"
@@ -149,12 +151,28 @@ func ntuFields(s *ntu.State, m *pci.Fields) {
 // others only if set.
 func (r *RuleDecision) fields(fields *pci.Fields) {
 	pci.Optional(fields, "above", &r.Above, func(e *Excess, fields *pci.Fields) {
+		if e.Across != "" || fields.Has("across") {
+			fields.Text("across", (*string)(&e.Across), tokenBytesMax)
+		}
 		fields.NullableInt("asked", &e.Asked)
+		if e.Each != "" || fields.Has("each") {
+			fields.Text("each", &e.Each, effect.EachMax*(effect.ArgumentBytesMax+1))
+		}
 		fields.Int("limit", &e.Limit)
+		if e.LostKey != "" || fields.Has("lost_key") {
+			fields.Text("lost_key", &e.LostKey, 2*sha256.Size)
+		}
 		fields.Int("resets", (*int64)(&e.Resets))
 		fields.Text("sum", &e.Sum, effect.ArgumentBytesMax)
 		fields.Int("used", &e.Used)
 	})
+
+	if len(r.Also) > 0 || fields.Has("also") {
+		pci.List(fields, "also", &r.Also, effect.ApproversMax-1, func(s *Signature, fields *pci.Fields) {
+			fields.Text("approved_by", &s.ApprovedBy, market.OwnerBytesMax)
+			fields.Int("grant", &s.Grant)
+		})
+	}
 
 	fields.Text("approval", &r.Approval, tokenBytesMax)
 	if r.ApprovedBy != "" || fields.Has("approved_by") {

@@ -31,8 +31,28 @@ type RuleDecision struct {
 	ApprovedBy string `json:"approved_by,omitempty"`
 	// Grant is the index of the entry with the approver's signature, so that a bundle can include it.
 	Grant int64 `json:"grant,omitempty"`
+	// Also lists the other approvers if several had to sign. Approver and Grant are then the last of them.
+	Also []Signature `json:"also,omitempty"`
 	// Request is the index of the entry that requested the call's approval, or 0. A retry keeps the first one.
 	Request int64 `json:"request,omitempty"`
+}
+
+// Signature is one person's approval of a call that needs several.
+type Signature struct {
+	ApprovedBy string `json:"approved_by"`
+	Grant      int64  `json:"grant"` // index of the entry with the signature
+
+	// These come from that entry. They are set only in a list of calls, and only if the node has it.
+	Approver string `json:"approver,omitempty"` // agent_id
+	At       Time   `json:"at,omitempty"`
+}
+
+// Signers returns the names in a list of signatures.
+func Signers(signatures []Signature) (names []string) {
+	for _, signature := range signatures {
+		names = append(names, signature.ApprovedBy)
+	}
+	return names
 }
 
 // OtherRulesMax limits [RuleDecision.OtherRules], because an entry has little room.
@@ -94,6 +114,28 @@ type Excess struct {
 	Used   int64  `json:"used"`            // before this call
 	Limit  int64  `json:"limit"`
 	Resets Time   `json:"resets"` // when the next period begins
+
+	Each   string       `json:"each,omitempty"`   // see [effect.Limit.Each]
+	Across effect.Scope `json:"across,omitempty"` // omitted if the agent has its own counter
+
+	LostKey string `json:"lost_key,omitempty"` // SHA-256 of the key that the leader needs to count Each, and lacks
+}
+
+// LimitUsage is what an agent has used of a rule's limit in the current period. Amounts are in millionths.
+type LimitUsage struct {
+	Rule   string        `json:"rule"`
+	Sum    string        `json:"sum,omitempty"`    // the argument that is summed; omitted if calls are counted
+	Each   string        `json:"each,omitempty"`   // see [effect.Limit.Each]
+	Across effect.Scope  `json:"across,omitempty"` // omitted if the agent has its own counter
+	Per    effect.Period `json:"per"`
+	Limit  int64         `json:"limit"`
+	Used   *int64        `json:"used,omitempty"` // omitted with Each, because each value has its own
+	Resets Time          `json:"resets"`
+}
+
+// RestartLimitsAdvice says how operators end the outage after a key of the limits with a digest was lost.
+func RestartLimitsAdvice(digest string) string {
+	return "run `bizra ledger erase " + digest + "` to restart the counters with a new key"
 }
 
 // String explains how a call exceeds a rule's limit per period, either on the number of calls or on the sum of the
@@ -105,16 +147,34 @@ func (e *Excess) String() string {
 		period = "until " + e.Resets.String()
 	}
 
+	user := "the agent has"
+	switch e.Across {
+	case effect.AcrossOwner:
+		user = "the owner's agents have"
+	case effect.AcrossAll:
+		user = "the agents have"
+	default:
+	}
+	each := strings.ReplaceAll(e.Each, ",", " and ")
+	if each != "" {
+		period = "for this " + each + " " + period
+	}
+
 	switch {
+	case e.LostKey != "":
+		return "the region has lost the key with which it counts each " + each + ", so an operator must " +
+			RestartLimitsAdvice(e.LostKey)
+	case e.Asked == nil && each != "" && e.Resets == 0:
+		return fmt.Sprintf("the region must receive its %s, each as a text or a whole number", each)
 	case e.Asked == nil:
 		return fmt.Sprintf("its argument %s is not a number from 0 to %s in data.input or data.amounts",
 			e.Sum, effect.FormatAmount(effect.AmountMax))
 	case e.Sum == "":
-		return fmt.Sprintf("the agent has made %s calls %s", used, period)
+		return fmt.Sprintf("%s made %s calls %s", user, used, period)
 	}
 
 	asked := effect.FormatAmount(*e.Asked)
-	return fmt.Sprintf("%s is %s, and the agent has used %s %s", e.Sum, asked, used, period)
+	return fmt.Sprintf("%s is %s, and %s used %s %s", e.Sum, asked, user, used, period)
 }
 
 // Values of data.meta.verdict with which a sender reports that its own guard stopped a call. They are not a [Verdict].

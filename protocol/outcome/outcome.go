@@ -214,4 +214,7 @@ type StateVersionStatus struct {
 	// version becomes active.
 	Newer    int64    `json:"newer,omitempty"`
 	WaitsFor []string `json:"waits_for,omitempty"` // on the leader: nodes and regions that lack the next version
+
+	// Regions has the latest version that all voters of each other region support, or 0 if it has not reported that.
+	Regions map[string]int64 `json:"regions,omitempty"`
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
@@ -117,6 +118,7 @@ func listOperations(own *federation.Document, region string, other foreignKey) (
 		{action.ChildRegister, child},
 		{action.ChildRemove, map[string]any{"child": other.document.Name}},
 		{action.RegionRules, map[string]any{"layer": layer, "document": ownDigest, "previous": ""}},
+		{action.RegionLimitKey, map[string]any{"key": attachment.Digest{Length: 1}.Fields(), "previous": ownDigest}},
 		{action.RegionConfirm, confirmation},
 		{action.RegionRecover, map[string]any{"survivor": key, "entries": 1, "root": ownDigest}},
 		{action.RegionReopen, map[string]any{"generation": "0"}},

@@ -1,6 +1,8 @@
 package fsmrig
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
 	"testing"
 
@@ -151,4 +153,17 @@ func (r *Rig) NewMirror() (*fsm.Machine, [][]byte) {
 	}
 	r.T.Cleanup(func() { _ = mirror.Close() })
 	return mirror, entries
+}
+
+// NewAtVersion4 is [New] for a ledger that release 0.1.0 began, so that the golden logs keep pinning that version.
+func NewAtVersion4(t testing.TB, fed *fsmtest.Federation) *Rig {
+	t.Helper()
+	r := &Rig{T: t, Fed: fed, Store: store.NewMemory(), Now: Start}
+	r.OpenMachine()
+	payload := func(version int64) []byte {
+		return append(binary.AppendVarint(nil, version), fed.Document.Canonical()...)
+	}
+	genesis := fsm.EncodeGenesis(r.Now, fed.Document.Canonical())
+	r.Apply(bytes.Replace(genesis, payload(fsm.LatestStateVersion), payload(4), 1))
+	return r
 }

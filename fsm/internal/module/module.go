@@ -27,6 +27,18 @@ type Exec struct {
 	Doc    *federation.Document
 	Region *federation.Region   // this region in Doc
 	Policy *constitution.Policy // the constitution of Doc with the region's layer
+
+	AcceptsVersion2 bool // the active state version accepts rules in format version 2
+}
+
+// Version2Inactive explains why rules in format version 2 are refused.
+const Version2Inactive = "a policy with version: 2 needs state version 5, which is not active in this region yet: " +
+	"run `bizra status` to see what must be upgraded"
+
+// CanRead reports whether the active state version knows the format of a document's constitution. If not, treat the
+// document as one that cannot be parsed, because that is what a voter with an earlier release does.
+func (ex *Exec) CanRead(doc *federation.Document) bool {
+	return ex.AcceptsVersion2 || !doc.Constitution.Version2
 }
 
 // Snapshot is the context of a module's queries: the state after one entry. It never changes.
