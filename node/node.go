@@ -304,6 +304,7 @@ func (n *Node) initStatusReporter() error {
 		Duplicates:        n.checks.duplicates,
 		Logger:            n.log,
 		KeywordSearchOnly: n.cfg.Embeddings.Failing,
+		LimitKey:          n.describeLimitKey,
 		DirMissing:        n.isDataDirMissing,
 		CanVouch:          n.newMirrorQueryService().CanVouch,
 	}

@@ -32,7 +32,10 @@ func (n *Node) startReplica() error {
 	n.peers.refreshTask.Start(0, n.peers.refresh)
 	n.checks.duplicates.Start(n.ctx)
 	n.closers.Add(n.checks.duplicates.Close)
-	n.checks.versionsTask.Start(voters.VersionsFirstPoll, func() time.Duration { return n.checks.versions.Poll(n.ctx) })
+	n.checks.versionsTask.Start(voters.VersionsFirstPoll, func() time.Duration {
+		n.retireLimitKey()
+		return n.checks.versions.Poll(n.ctx)
+	})
 	if !n.cfg.Alone {
 		n.checks.signersTask.Start(status.SignersInterval, n.watchSigners)
 		n.startCertificatePoll()

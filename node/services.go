@@ -44,7 +44,7 @@ func (n *Node) startServices() (err error) {
 		Traces:            n.traces,
 		Permit:            n.newPermitFunc(),
 		SealAfterProposal: n.voter.sealAfterProposal,
-		Analyzer:          leaderanalysis.NewEngine(),
+		Analyzer:          &taggingAnalyzer{Engine: leaderanalysis.NewEngine(), node: n},
 		Screen:            n.state.screenCalls,
 	})
 	if err != nil {

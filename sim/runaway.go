@@ -32,13 +32,9 @@ type runaway struct {
 	offenses   int
 }
 
-// prepareRunaway gives the first region a runaway, if the run is long enough to try every gate.
+// prepareRunaway gives the first region a runaway.
 func (k *work) prepareRunaway(ctx context.Context) error {
 	all := gates()
-	if k.plan.proofCount() < badEvery*len(all) || k.plan.Work.firstGate != 0 || k.clocksWrong {
-		return nil
-	}
-
 	group := k.agentGroups[0]
 	group.runaway = &runaway{
 		group:      group,

@@ -117,6 +117,14 @@ func (k *work) prepare(ctx context.Context) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
+
+	// Only a run that is long enough to try every gate has these agents.
+	if k.plan.proofCount() < badEvery*len(gates()) || k.plan.Work.firstGate != 0 || k.clocksWrong {
+		return nil
+	}
+	if err := runShop(ctx, k.agentGroups[0]); err != nil {
+		return err
+	}
 	return k.prepareRunaway(ctx)
 }
 

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -102,7 +102,7 @@ func (req *Request) signedArguments() json.RawMessage {
 	}
 
 	// For other tools, a description is an argument like any other.
-	if action.IsShell(req.Tool) {
+	if format.IsShell(req.Tool) {
 		delete(fields, "description")
 	}
 	return homefile.Marshal(fields)

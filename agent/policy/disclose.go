@@ -55,7 +55,8 @@ func (e *Evaluator) predictRegion(about *subject, findings []guard.Finding) (sen
 	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: declared, Complete: true}
 	evidence.Rules = e.regionPolicy.Rules
 	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
-	required := effect.AnySelects(e.disclosureMatchesFor(about.who), ifPrivate)
+	required := effect.AnySelects(e.disclosureMatchesFor(about.who), ifPrivate) ||
+		effect.NeedsInput(e.regionPolicy.Rules, ifPrivate)
 
 	// The input of a dry run is needed too, because the region treats a call as one only if the leader sees it.
 	needed := required || (declared != nil && guard.IsDryRun(declared, leaderanalysis.Arguments(about.Args)))

@@ -313,6 +313,9 @@ func (ev *evaluation) fitsLimit(rule *effect.Rule) bool {
 	case err != nil:
 		ev.problems[rule.Name] = fmt.Sprintf("The rule applies because this call can't be counted toward its limit: "+
 			"%v.", err)
+	case limit.Each != "" && condition.Identity(ev.about.Args, limit.EachNames(), guard.Decompose) == "":
+		ev.problems[rule.Name] = fmt.Sprintf("The rule applies because this call can't be counted toward its limit: "+
+			"it needs %s, each as a text or a whole number.", strings.Join(limit.EachNames(), " and "))
 	case amount > limit.Most:
 		ev.problems[rule.Name] = fmt.Sprintf("This call alone exceeds the limit of %s per %s.",
 			effect.FormatAmount(limit.Most), limit.Per)

@@ -199,7 +199,7 @@ func removedOrChanged(was, next *constitution.Layer) (names []string) {
 		byName[next.Rules[i].Name] = &next.Rules[i]
 	}
 	for _, rule := range was.Rules {
-		if kept, found := byName[rule.Name]; !found || !SameRule(kept, &rule) {
+		if kept, found := byName[rule.Name]; !found || !SameRule(kept, &rule) || returnsToVersion1(&rule, kept) {
 			names = append(names, rule.Name)
 		}
 	}
@@ -213,6 +213,11 @@ func removedOrChanged(was, next *constitution.Layer) (names []string) {
 	return names
 }
 
+// returnsToVersion1 reports whether a limit or a team applies to less than before, although its text is the same.
+func returnsToVersion1(was, next *effect.Rule) bool {
+	return was.Version2 && !next.Version2 && (was.Above.IsSet() || was.By != "")
+}
+
 func sameDeclaration(a, b effect.Declaration) bool {
 	sameEffects := a.Does == b.Does && a.Repeatable == b.Repeatable && maps.Equal(a.Arguments, b.Arguments)
 	return sameEffects && sameSet(a.Keep, b.Keep) && a.Resource == b.Resource
@@ -222,7 +227,7 @@ func sameDeclaration(a, b effect.Declaration) bool {
 func SameRule(a, b *effect.Rule) bool {
 	sameCalls := SameMatch(a.Match, b.Match) && a.When == b.When && a.Above == b.Above
 	sameDecision := a.Decision == b.Decision && a.Audit == b.Audit
-	sameApproval := a.By == b.By && a.WithinMillis == b.WithinMillis
+	sameApproval := a.By == b.By && a.Approvers == b.Approvers && a.WithinMillis == b.WithinMillis
 	return a.Name == b.Name && sameCalls && sameDecision && sameApproval
 }
 

@@ -52,7 +52,7 @@ func TestCSV_EscapesFormulas(t *testing.T) {
 		if got := records[1][slices.Index(records[0], "tool")]; got != want {
 			t.Errorf("tool %q is written as %q, want %q", tool, got, want)
 		}
-		if last := records[2]; last[0] != "statement" || last[len(last)-1] != "complete" {
+		if last := records[2]; last[0] != "statement" || last[slices.Index(records[0], "statement")] != "complete" {
 			t.Errorf("the file ends with %q, want the statement", last)
 		}
 	}

@@ -2,7 +2,7 @@ package format
 
 import (
 	"regexp"
-	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -20,14 +20,12 @@ const (
 	stackedMarksMax = 4 // more would print over the neighboring lines
 )
 
-var (
-	// joinsForward matches an Arabic letter that joins the next one, unless a non-joiner is between them.
-	joinsForward = regexp.MustCompile(`[\x{626}\x{628}\x{62a}-\x{62e}\x{633}-\x{647}\x{649}\x{64a}\x{678}-\x{687}` +
-		`\x{69a}-\x{6bf}\x{6c1}\x{6cc}\x{6ce}\x{6d0}]`)
+// viramas join the consonants of Indic scripts, in a form that a joiner selects.
+const viramas = "\u094d\u09cd\u0a4d\u0acd\u0b4d\u0bcd\u0c4d\u0ccd\u0d4d\u0dca"
 
-	// viramas join the consonants of Indic scripts, in a form that a joiner selects.
-	viramas = []rune{0x94d, 0x9cd, 0xa4d, 0xacd, 0xb4d, 0xbcd, 0xc4d, 0xccd, 0xd4d, 0xdca}
-)
+// joinsForward matches an Arabic letter that joins the next one, unless a non-joiner is between them.
+var joinsForward = regexp.MustCompile(`[\x{626}\x{628}\x{62a}-\x{62e}\x{633}-\x{647}\x{649}\x{64a}\x{678}-\x{687}` +
+	`\x{69a}-\x{6bf}\x{6c1}\x{6cc}\x{6ce}\x{6d0}]`)
 
 // Reveal replaces each character that a reader would not see, or that changes how others appear, with the result of
 // mark. That includes tabs and line breaks. It leaves those that ordinary text needs in their place, such as the joiner
@@ -57,6 +55,11 @@ func Reveal(text string, mark func(rune) string) string {
 	return shown.String() + text[done:]
 }
 
+// Escape is [Reveal] with the escapes of Go, for one line of a terminal.
+func Escape(text string) string {
+	return Reveal(text, func(r rune) string { return strings.Trim(strconv.QuoteRuneToASCII(r), "'") })
+}
+
 // isHidden judges a character by its neighbors. previous is 0 if that was hidden itself.
 func isHidden(previous, r rune, rest string) bool {
 	next, _ := utf8.DecodeRuneInString(rest)
@@ -66,7 +69,7 @@ func isHidden(previous, r rune, rest string) bool {
 	case r == nonJoiner && unicode.Is(unicode.Arabic, next) && unicode.IsLetter(next) && next != hamza:
 		return !joinsForward.MatchString(string(previous))
 	case r == joiner, r == nonJoiner:
-		return !slices.Contains(viramas, previous) && (previous == 0 || !slices.Contains(viramas, next))
+		return !strings.ContainsRune(viramas, previous) && (previous == 0 || !strings.ContainsRune(viramas, next))
 	case r == emojiPresentation:
 		return !isEmoji(previous) && next != keycap
 	case r == ideographicSpace:

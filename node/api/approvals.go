@@ -379,6 +379,7 @@ func (s *Server) toWireRequest(request *approvals.Request, visible visibility) (
 		AgentID: request.Agent.ID, Name: cmp.Or(request.Agent.Name, request.Agent.ID), Owner: request.Agent.Payer(),
 		Tool: request.Tool, Effects: request.Effects, Rules: request.Rules, Message: request.Message, By: request.By,
 		Approver: request.Approver, ApprovedBy: request.ApprovedBy, Decided: request.Decided,
+		Signed: request.Signed, Missing: request.Missing,
 		Once: request.Once, Hidden: visible < visibleAll,
 		Disclosed: request.Data.Kind() != pci.NullKind, Retries: request.Retries, Repeats: request.Repeats,
 	}

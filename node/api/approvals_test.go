@@ -173,7 +173,9 @@ func TestApprovals_FloodHidesNoOtherAgent(t *testing.T) {
 
 	var pages atomic.Int64
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		pages.Add(1)
+		if strings.HasPrefix(r.URL.Path, "/v1/approvals") {
+			pages.Add(1)
+		}
 		s.Handler().ServeHTTP(w, r)
 	}))
 	defer node.Close()

@@ -3,6 +3,7 @@ package api
 import (
 	"net/http"
 
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
@@ -23,7 +24,7 @@ func (s *Server) listErasures(v view, a args) (page wire.ErasureOrders, err erro
 	}
 
 	add := func(e *entry.Entry) error {
-		if _, isOrder := e.Erasure(); isOrder { // not a forgotten memory
+		if e.Accepted(action.AttachmentErase) { // not a forgotten memory, or a key of the limits
 			page.Orders = append(page.Orders, wire.ErasureOrder{Index: e.Index, Envelope: e.Envelope.Canonical()})
 		}
 		return nil

@@ -62,6 +62,7 @@ var operationIDs = map[string]string{
 	"GET /v1/attachments":               "listAttachments",
 	"GET /v1/attachments/count":         "countAttachments",
 	"GET /v1/attachments/entries":       "listConversationEntries",
+	"GET /v1/agents/{id}/limits":        "listAgentLimits",
 	"GET /v1/erasures":                  "listErasures",
 	"POST /v1/audits/{source}/{result}": "reportAudit",
 	"POST /v1/disk-checks/{id}":         "checkDisk",

@@ -223,6 +223,9 @@ func (s *Server) sessionRoutes() []route {
 			withErrors(http.StatusNotFound),
 		viewRoute(s, auth.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first",
 			listAgentApprovals, agent),
+		viewRoute(s, auth.Reader, "/v1/agents/{id}/limits", "List what an agent has used of the limits of the rules",
+			listAgentLimits, agent).
+			withErrors(http.StatusNotFound),
 		s.spendingRoute(),
 		get(auth.Agent, "/v1/patterns",
 			"List the patterns stored on this node, sorted by the number of children that report them", wire.Patterns{},

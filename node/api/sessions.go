@@ -136,6 +136,7 @@ func toWireAgent(a *registry.Agent) wire.Agent {
 		Approver:       a.Approver,
 		Attended:       a.Attended,
 		SelfRegistered: a.SelfRegistered,
+		Added:          a.IsAdded(),
 		Registered:     outcome.Time(a.RegisteredMillis),
 		Inactive:       !a.ActiveAt(time.Now().UnixMilli()),
 		Revoked:        outcome.Time(a.RevokedMillis),
@@ -166,6 +167,14 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	machines, err := v.Accounting().Numberings(id, wire.MachinesMax)
 	r.Machines = machines
 	return r, err
+}
+
+func listAgentLimits(v view, a args) (page wire.AgentLimits, err error) {
+	agent, err := v.Registry().Agent(a[idParam])
+	if err == nil {
+		page.Limits, err = v.Accounting().Limits(agent, v.Policy().Rules, time.Now().UnixMilli())
+	}
+	return page, err
 }
 
 func listAgents(v view, a args) (page wire.Agents, err error) {

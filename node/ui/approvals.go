@@ -17,8 +17,6 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -246,12 +244,12 @@ func newApprovalCard(req *request, waiting *operate.PendingCall) approvalCard {
 // addCall makes the call the card's title, as in the audit log. An approver must see every argument in full, so those
 // that do not fit are listed below the title.
 func (c *approvalCard) addCall() {
-	isShell := action.IsShell(c.Tool)
+	isShell := format.IsShell(c.Tool)
 	c.IsCommand = isShell && slices.ContainsFunc(c.Input, func(arg operate.Argument) bool {
 		return arg.Name == "command"
 	})
 
-	title := action.Word(c.Tool)
+	title := format.Word(c.Tool)
 	for _, arg := range c.Input {
 		switch longer := title + " " + arg.Name + "=" + quoteValue(arg.Text); {
 		case isShell && arg.Name == "command":
@@ -272,7 +270,7 @@ func (c *approvalCard) addCall() {
 
 	// Short arguments come next after amounts, so that the name of a file is before its content.
 	rank := func(arg operate.Argument) int {
-		if action.IsAmount(arg.Name) && len(arg.Text) <= titleBytesMax {
+		if format.IsAmount(arg.Name) && len(arg.Text) <= titleBytesMax {
 			return -1
 		}
 		return len(arg.Text)
@@ -283,9 +281,8 @@ func (c *approvalCard) addCall() {
 // formatNestedAmounts returns the short amounts within the arguments, each after a space.
 func formatNestedAmounts(arguments []operate.Argument) (text string) {
 	for _, arg := range arguments {
-		value, _ := pci.Parse([]byte(arg.Text), pci.Limits{BytesMax: len(arg.Text)}) // other text has no fields
-		for _, amount := range action.NestedAmounts(pci.Field{Name: arg.Name, Value: value}) {
-			if word := " " + action.Word(amount.Name) + "=" + action.PlainJSON(amount.Value); len(word) <= titleBytesMax {
+		for _, amount := range operate.NestedAmounts(arg) {
+			if word := " " + amount.Name + "=" + quoteValue(amount.Text); len(word) <= titleBytesMax {
 				text += word
 			}
 		}
@@ -298,7 +295,7 @@ func quoteValue(text string) string {
 	if json.Valid([]byte(text)) {
 		return text
 	}
-	return action.Word(text)
+	return format.Word(text)
 }
 
 // addEffects lists what the call would do, the most severe effect first.

@@ -111,8 +111,8 @@ func (h *Handler) showCalls(req *request) (*content, error) {
 
 // summarize adds the summary, bars and filter menus, which need counts. If they are not available, the page still shows
 // the log.
-func (h *Handler) summarize(q *request, f *filter, p *callsPage, listed []wire.Call) {
-	since, until := f.period(q.now)
+func (h *Handler) summarize(q *request, filters *filter, page *callsPage, listed []wire.Call) {
+	since, until := filters.period(q.now)
 	step := stepOf(until.Sub(since))
 
 	// Counts by both time and agent would be too many.
@@ -123,25 +123,25 @@ func (h *Handler) summarize(q *request, f *filter, p *callsPage, listed []wire.C
 	}
 
 	s := sumCalls(counts)
-	period := f.values.Get("since")
-	p.Say = s.summarize(f, periodOf(period))
+	period := filters.values.Get("since")
+	page.Say = s.summarize(filters, periodOf(period))
 	if err != nil {
-		p.Say = &summary{Lead: "Failed to count the calls."}
+		page.Say = &summary{Lead: "Failed to count the calls."}
 	}
-	if !f.isCountedBySlots() {
-		if p.Say, err = h.summarizeAgents(q, f); err != nil {
+	if !filters.isCountedBySlots() {
+		if page.Say, err = h.summarizeAgents(q, filters); err != nil {
 			h.logFailure(q.Request, "failed to count agents", err)
 		}
 	}
 
-	p.Bars = newBars(byTime, since, until, step)
+	page.Bars = newBars(byTime, since, until, step)
 
 	// The list may have other calls than the counted period.
 	for i := range listed {
 		s.agents[listed[i].AgentID]++
 		s.rules[listed[i].Rule]++
 	}
-	p.Facets = s.facets(f)
+	page.Facets = s.facets(filters)
 }
 
 func periodOf(since string) string {

@@ -244,8 +244,8 @@ func (p *governancePage) countCalls(req *request, rules, agents tallies) error {
 	return cmp.Or(err1, err2)
 }
 
-// countMatches counts the calls that the link of each rule lists. The counts by day have a call only under the rule that
-// has decided it. An agent can make up any number of names, so only the active rules have no limit.
+// countMatches counts the calls that the link of each rule lists. The counts by day have a call only under the rule
+// that has decided it. An agent can make up any number of names, so only the active rules have no limit.
 func countMatches(req *request, rules []*tally, since time.Time) error {
 	for i, rule := range rules {
 		if rule.Rule == nil && i >= rowsMax {

@@ -36,8 +36,8 @@ func placeOf(r *http.Request) (place template.URL) {
 }
 
 // addCalls adds one page of the calls that match the request's search.
-func (p *approvalsPage) addCalls(q *request, calls []operate.PendingCall) {
-	p.Search = strings.TrimSpace(q.URL.Query().Get("text"))
+func (p *approvalsPage) addCalls(req *request, calls []operate.PendingCall) {
+	p.Search = strings.TrimSpace(req.URL.Query().Get("text"))
 	var words []string
 	for _, word := range wordOrPhrase.FindAllString(strings.ToLower(p.Search), -1) {
 		words = append(words, strings.Trim(word, `"*`))
@@ -50,7 +50,7 @@ func (p *approvalsPage) addCalls(q *request, calls []operate.PendingCall) {
 		case !call.Approved():
 			pending = append(pending, call)
 		case len(p.Approved) < rowsMax:
-			p.Approved = append(p.Approved, newApprovalCard(q, call))
+			p.Approved = append(p.Approved, newApprovalCard(req, call))
 		default:
 			p.MoreApproved++
 		}
@@ -59,12 +59,12 @@ func (p *approvalsPage) addCalls(q *request, calls []operate.PendingCall) {
 
 	// After decisions, the last page may no longer exist.
 	lastPage := max(len(pending)-1, 0)/cardsMax + 1
-	page, _ := strconv.Atoi(q.URL.Query().Get("page")) // anything but a number means the first
+	page, _ := strconv.Atoi(req.URL.Query().Get("page")) // anything but a number means the first
 	page = min(max(page, 1), lastPage)
 
 	first := (page - 1) * cardsMax
 	for _, call := range pending[first:min(first+cardsMax, len(pending))] {
-		p.Asks = append(p.Asks, newApprovalCard(q, call))
+		p.Asks = append(p.Asks, newApprovalCard(req, call))
 	}
 	p.First, p.Last, p.Matches = first+1, first+len(p.Asks), len(pending)
 
@@ -130,6 +130,9 @@ func (c *confirmations) add(call *operate.PendingCall, choice operate.Choice) st
 		operate.DenyCall:      "Denied",
 		operate.ReportCall:    "Denied and reported",
 		operate.EndApproval:   "Revoked",
+	}
+	if len(call.Missing) > 1 {
+		done[operate.ApproveOnce] = "Signed, but others must sign too"
 	}
 	text := fmt.Sprintf("%s: request %s by %s", done[choice], call.ID, call.Agent())
 

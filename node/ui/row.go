@@ -105,7 +105,7 @@ func (q *request) callRow(call *wire.Call, filters *filter) row {
 
 // lineOf returns the beginning of a call's command, or of its tool with its arguments.
 func lineOf(call *wire.Call) string {
-	return format.Truncate(describe.Command(call, action.ValueBytesMax), lineBytesMax)
+	return format.Truncate(describe.Command(call, format.ValueBytesMax), lineBytesMax)
 }
 
 // whyStopped returns the second line of a call that was stopped, or "".
@@ -116,7 +116,7 @@ func whyStopped(call *wire.Call) string {
 	case call.Verdict != outcome.Allowed && call.Rule != "":
 		return "Rule " + call.Rule // the call's panel has the message
 	case call.ClaimedRule != "":
-		return "The agent reports rule " + action.Word(call.ClaimedRule)
+		return "The agent reports rule " + format.Word(call.ClaimedRule)
 	default:
 		return ""
 	}
@@ -210,7 +210,7 @@ func describeEntry(entry *wire.Entry) string {
 
 	name := ""
 	if entry.Sent != nil && entry.Sent.Name != "" {
-		name = " " + action.Word(format.Truncate(entry.Sent.Name, action.ValueBytesMax))
+		name = " " + format.Word(format.Truncate(entry.Sent.Name, format.ValueBytesMax))
 	}
 
 	words := action.Of(entry.Action).Words

@@ -102,6 +102,8 @@ func (t *tally) Terms() (terms []string) {
 		if limit.Sum != "" {
 			counted = "in " + limit.Sum
 		}
+		add("each", strings.Join(limit.EachNames(), ", "))
+		add("across", string(limit.Across))
 		add("above", fmt.Sprintf("%s %s per %s", effect.FormatAmount(limit.Most), counted, limit.Per))
 	}
 	return terms

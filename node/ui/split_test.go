@@ -7,6 +7,7 @@ import (
 )
 
 func TestSplit_KeepsNumbersAndOperandsInPlace(t *testing.T) {
+	check.E2E(t)
 	const dana, ron = "\u05d3\u05e0\u05d4", "\u05e8\u05d5\u05df"
 	isolated := func(pieces []piece) (texts []string) {
 		for _, p := range pieces {

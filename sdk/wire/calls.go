@@ -138,8 +138,12 @@ type Call struct {
 	Approver string `json:"approver,omitempty"`
 	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@workstation".
 	ApprovedBy string `json:"approved_by,omitempty"`
-	Standing   bool   `json:"standing,omitempty"` // the approval covers the rule for the whole project
-	Grant      int64  `json:"grant,omitempty"`    // index of the entry with the approval that the call used
+	// AlsoApprovedBy lists those who signed before, if the call needed several approvers.
+	AlsoApprovedBy []outcome.Signature `json:"also_approved_by,omitempty"`
+	ApprovedAt     outcome.Time        `json:"approved_at,omitempty"` // of the last signature; only in an audit
+
+	Standing bool  `json:"standing,omitempty"` // the approval covers the rule for the whole project
+	Grant    int64 `json:"grant,omitempty"`    // index of the entry with the approval that the call used
 
 	// These describe the approval request that the call made, repeated or used.
 	Request      string               `json:"request,omitempty"` // call ID
@@ -275,7 +279,8 @@ func Results() []string {
 func (q *CallQuery) CheckOutcome() error {
 	for verdict := range strings.SplitSeq(q.Verdict, ",") {
 		if q.Verdict != "" && !outcome.Verdict(verdict).Valid() {
-			return fmt.Errorf("unknown verdict %.40q: must be one of %s", verdict, strings.Join(outcome.Verdicts(), ", "))
+			return fmt.Errorf("unknown verdict %.40q: must be one of %s",
+				verdict, strings.Join(outcome.Verdicts(), ", "))
 		}
 	}
 	if q.Result != "" && !slices.Contains(Results(), q.Result) {
@@ -371,6 +376,15 @@ type CallQuery struct {
 	// ByTime makes After the opposite of Before: it selects the calls after that one in time, oldest first.
 	ByTime bool
 	Limit  int // defaults to 100
+}
+
+// Approvers returns the IDs and the names of all who have approved or rejected the call. Some may be "".
+func (c *Call) Approvers() []string {
+	all := []string{c.Approver, c.ApprovedBy}
+	for _, other := range c.AlsoApprovedBy {
+		all = append(all, other.Approver, other.ApprovedBy)
+	}
+	return all
 }
 
 // IsInLocalLog reports whether the call comes from a machine's log. Its Command is then only a summary for display.

@@ -56,6 +56,10 @@ type Request struct {
 	Message string          `json:"message,omitempty"` // message from those rules
 	By      []string        `json:"by,omitempty"`      // owner or team:NAME; the approver must satisfy all
 
+	// These are set only if several people must sign. Each then satisfies one value of By.
+	Signed  []outcome.Signature `json:"signed,omitempty"`  // the valid signatures so far
+	Missing []string            `json:"missing,omitempty"` // a value of By for each signature that is still needed
+
 	// Disclosed reports whether the region received the call's input. If so, an approval must include the SHA-256
 	// digest of Bound.
 	Disclosed   bool         `json:"disclosed,omitempty"`

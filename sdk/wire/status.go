@@ -73,6 +73,7 @@ type Status struct {
 	VoterHistory string `json:"voter_history,omitempty"`
 
 	StateVersion outcome.StateVersionStatus `json:"state_version"`
+	LimitKey     *LimitKeyStatus            `json:"limit_key,omitempty"` // nil if this month has none
 	Retention    RetentionStatus            `json:"retention"`
 	SetAside     []SetAside                 `json:"set_aside,omitempty"`
 
@@ -84,6 +85,12 @@ type Status struct {
 	Recovery *RecoveryStatus `json:"recovery,omitempty"`
 	// Readmissions lists the other regions that have sent this node a readmission request.
 	Readmissions []string `json:"readmissions,omitempty"`
+}
+
+// LimitKeyStatus describes the month's secret, with which the leader counts each value of an argument.
+type LimitKeyStatus struct {
+	Digest string `json:"digest"`         // SHA-256 of its attachment
+	Lost   bool   `json:"lost,omitempty"` // this voter lacks the attachment
 }
 
 // RecoveryStatus describes the steps that remain after a region is recovered.

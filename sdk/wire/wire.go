@@ -254,6 +254,8 @@ type Agent struct {
 
 	// SelfRegistered reports that the agent chose its owner's name and therefore cannot use that owner's licenses.
 	SelfRegistered bool `json:"self_registered,omitempty"`
+	// Added reports that a workstation has added the agent, under a name that it chose.
+	Added bool `json:"added,omitempty"`
 	// Inactive reports that the agent has no permissions, because it was revoked or its lease has lapsed.
 	Inactive bool `json:"inactive,omitempty"`
 }
@@ -388,4 +390,9 @@ func RetryAfter(text string, now time.Time) time.Duration {
 		return max(at.Sub(now), 0)
 	}
 	return 0
+}
+
+// AgentLimits lists the limits of the rules that can apply to an agent.
+type AgentLimits struct {
+	Limits []outcome.LimitUsage `json:"limits"`
 }

@@ -31,6 +31,7 @@ type storedMemory struct {
 // mayErase reports whether [erasureSet.add] needs an entry. Parsing all entries would be slow.
 func mayErase(entry []byte) bool {
 	return bytes.Contains(entry, []byte(action.AttachmentErase)) ||
+		bytes.Contains(entry, []byte(action.RegionLimitKey)) ||
 		bytes.Contains(entry, []byte(`"`+action.MemoryFamily))
 }
 

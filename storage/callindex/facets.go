@@ -73,7 +73,7 @@ func wordsOf(call *Row, followup *calls.Followup) string {
 	add(facetVerdict, string(call.Verdict))
 	add(facetAgent, calls.AgentNames(call.AgentID, call.Agent)...)
 	add(facetPerson, call.Person)
-	add(facetApprover, call.Approver, call.ApprovedBy)
+	add(facetApprover, call.Approvers()...)
 	add(facetTool, toolKey(call.Tool))
 	add(facetRule, calls.RuleNames(&call.Call)...)
 	add(facetSession, call.Session, call.Conversation)
@@ -91,7 +91,7 @@ func wordsOf(call *Row, followup *calls.Followup) string {
 		completed := call.Row
 		completed.Complete(followup, time.Time{})
 		add(facetResult, completed.Result)
-		add(facetApprover, completed.Approver, completed.ApprovedBy)
+		add(facetApprover, completed.Approvers()...)
 	}
 
 	// After a rollback, 0.1.0 searches the texts and followups only of the calls with these two.
@@ -112,7 +112,11 @@ func wordsOf(call *Row, followup *calls.Followup) string {
 
 // changesFacets reports whether a followup, which may be nil, gives its call a facet that it lacks without it.
 func changesFacets(followup *calls.Followup) bool {
-	return followup != nil && (followup.Approver != "" || (followup.Result != "" && followup.Result != wire.ResultDone))
+	if followup == nil {
+		return false
+	}
+	isSigned := followup.Approver != "" || len(followup.Signed) > 0
+	return isSigned || (followup.Result != "" && followup.Result != wire.ResultDone)
 }
 
 // toolKey is equal for all names that [effect.ToolMatches] takes for the same tool.

@@ -431,9 +431,24 @@ func instancesOf(owner, name string) string {
 
 // addFollowup notes what an entry says about an earlier call. Searches join it with that call's row.
 func (w *Writer) addFollowup(e *entry.Entry) error {
-	followup := calls.FollowupOf(e)
+	followup := calls.FollowupOrSignatureOf(e)
 	if followup == nil {
 		return nil
+	}
+
+	// Only a request has several followups that matter. The earlier one may not be written yet.
+	if followup.State != "" {
+		w.flushCalls()
+		var stored []byte
+		if w.queryValue(&stored, `SELECT followup FROM followups WHERE call = ?`, followup.Call) {
+			earlier := &calls.Followup{Call: followup.Call}
+			if err := json.Unmarshal(stored, earlier); err != nil {
+				return fmt.Errorf("%w: %w", errUnreadableRow, err)
+			}
+			if followup = followup.After(earlier); followup == earlier {
+				return nil
+			}
+		}
 	}
 
 	if changesFacets(followup) || changesProbe(followup) {
@@ -441,14 +456,7 @@ func (w *Writer) addFollowup(e *entry.Entry) error {
 	}
 
 	text, err := json.Marshal(followup)
-	if followup.Overrides() {
-		w.newFollowups = append(w.newFollowups, followup.Call, text)
-		return err
-	}
-
-	// An earlier followup takes precedence, even if it is not written yet.
-	w.flushCalls()
-	w.exec(`INSERT INTO followups VALUES (?, ?) ON CONFLICT DO NOTHING`, followup.Call, text)
+	w.newFollowups = append(w.newFollowups, followup.Call, text)
 	return err
 }
 

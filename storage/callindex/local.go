@@ -178,6 +178,7 @@ func (r *Row) mergeEntryRow(of *Row) {
 	r.Standing = of.Standing
 	r.Approver = cmp.Or(of.Approver, r.Approver)
 	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
+	r.AlsoApprovedBy = of.AlsoApprovedBy
 	r.Request = cmp.Or(of.Request, r.Request)
 	r.Expires = cmp.Or(of.Expires, r.Expires)
 

@@ -128,7 +128,7 @@ func (n *nameChecker) addEntry(recorded *entry.Entry, row *calls.Row) {
 		n.tool.add(row.Tool)
 		n.agent.add(calls.AgentNames(row.AgentID, row.Agent)...)
 		n.rule.add(calls.RuleNames(&row.Call)...)
-		n.approver.add(row.Approver, row.ApprovedBy)
+		n.approver.add(row.Approvers()...)
 		n.addEffectWords(calls.EffectWords(row.Effects)...)
 		if strings.HasPrefix(row.AgentID, n.agent.Name+".") {
 			n.prefixedAgent = row.AgentID

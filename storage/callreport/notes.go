@@ -83,8 +83,7 @@ func openNotes(ctx context.Context, path string) (*notes, error) {
 func (n *notes) prepare(ctx context.Context) error {
 	_, err := n.tx.ExecContext(ctx, notesSchema)
 	if err == nil {
-		n.insertFollowup, err = n.tx.PrepareContext(ctx, `INSERT OR REPLACE INTO followups SELECT ?1, ?2, ?3
-			WHERE ?4 OR ?1 NOT IN (SELECT call FROM followups)`)
+		n.insertFollowup, err = n.tx.PrepareContext(ctx, `INSERT OR REPLACE INTO followups VALUES (?, ?, ?)`)
 	}
 	if err == nil {
 		n.selectFollowup, err = n.tx.PrepareContext(ctx, `SELECT followup, reason FROM followups WHERE call = ?`)
@@ -138,9 +137,16 @@ func (n *notes) addErasure(ctx context.Context, recorded *entry.Entry) error {
 
 // addFollowup also keeps the reason or the output, because the source's attachments can only be read in order.
 func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *audit.Attachments) error {
-	followup := calls.FollowupOf(recorded)
+	followup := calls.FollowupOrSignatureOf(recorded)
 	if followup == nil {
 		return nil
+	}
+
+	if followup.State != "" {
+		earlier, err := n.followupOf(ctx, followup.Call)
+		if followup = followup.After(earlier); err != nil || followup == earlier {
+			return err
+		}
 	}
 
 	reason := ""
@@ -155,28 +161,33 @@ func (n *notes) addFollowup(ctx context.Context, recorded *entry.Entry, source *
 
 	text, err := json.Marshal(followup)
 	if err == nil {
-		_, err = n.insertFollowup.ExecContext(ctx, followup.Call, text, reason, followup.Overrides())
+		_, err = n.insertFollowup.ExecContext(ctx, followup.Call, text, reason)
 	}
 	return err
 }
 
 // complete adds its followup to a row, as the call stands at a time.
 func (n *notes) complete(ctx context.Context, row *calls.Row, now time.Time) error {
+	followup, err := n.followupOf(ctx, row.Awaits)
+	row.Complete(followup, now)
+	return err
+}
+
+// followupOf returns nil if a call has none.
+func (n *notes) followupOf(ctx context.Context, call int64) (followup *calls.Followup, _ error) {
 	var text []byte
 	var reason string
-	err := n.selectFollowup.QueryRowContext(ctx, row.Awaits).Scan(&text, &reason)
+	err := n.selectFollowup.QueryRowContext(ctx, call).Scan(&text, &reason)
 	if errors.Is(err, sql.ErrNoRows) {
-		row.Complete(nil, now)
-		return nil
+		return followup, nil
 	}
 
-	var followup calls.Followup
 	if err == nil {
-		err = json.Unmarshal(text, &followup)
+		followup = &calls.Followup{}
+		err = json.Unmarshal(text, followup)
+		followup.Reason = cmp.Or(followup.Reason, reason)
 	}
-	followup.Reason = cmp.Or(followup.Reason, reason)
-	row.Complete(&followup, now)
-	return err
+	return followup, err
 }
 
 // attachmentReader returns a function that reads a row's attachments. attached holds those of the row's own entry.

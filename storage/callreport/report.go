@@ -213,6 +213,17 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 			return err
 		}
 
+		last := outcome.Signature{Grant: row.Grant}
+		if row.RequestState == outcome.RequestApproved {
+			last.Grant = row.Decided
+		}
+		if last.Grant != 0 {
+			if err := reader.CompleteSignature(&last); err != nil {
+				return err
+			}
+		}
+		row.ApprovedAt = last.At
+
 		coverage.addListed(&row.Call)
 		return visit(&row.Call)
 	})

@@ -114,7 +114,7 @@ func (r row) addCall(call *wire.Call) {
 	r.set("tool", call.Tool)
 	r.set("rule", call.Rule)
 	r.set("approver", call.Approver)
-	r.set("approved_by", call.ApprovedBy)
+	r.set("approved_by", strings.Join(append(outcome.Signers(call.AlsoApprovedBy), call.ApprovedBy), ","))
 	r.set("result", call.Result)
 	r.addEffects(call.Effects)
 	if call.RequestEntry != 0 {

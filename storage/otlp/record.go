@@ -6,13 +6,14 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	collector "go.opentelemetry.io/proto/slim/otlp/collector/logs/v1"
 	common "go.opentelemetry.io/proto/slim/otlp/common/v1"
 	logs "go.opentelemetry.io/proto/slim/otlp/logs/v1"
 
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -70,7 +71,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 		record.SeverityText = "WARN"
 	}
 	record.Body = stringValue(fmt.Sprintf("%s: %s %s",
-		cmp.Or(string(call.Verdict), "event"), call.AgentID, describe.Command(call, action.ValueBytesMax)))
+		cmp.Or(string(call.Verdict), "event"), call.AgentID, describe.Command(call, format.ValueBytesMax)))
 
 	var attrs attributes
 	attrs.add("gen_ai.operation.name", "execute_tool")
@@ -92,6 +93,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.add("bizra.message", call.Message)
 	attrs.add("bizra.approver", call.Approver)
 	attrs.add("bizra.approved_by", call.ApprovedBy)
+	attrs.add("bizra.also_approved_by", strings.Join(outcome.Signers(call.AlsoApprovedBy), ","))
 	attrs.add("bizra.request", call.Request)
 	attrs.add("bizra.request_state", string(call.RequestState))
 	attrs.add("bizra.policy", call.Policy)

@@ -4,8 +4,11 @@ package e2e
 
 import (
 	"os"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -44,4 +47,63 @@ func TestUpgrade_UnderLoad(t *testing.T) {
 
 	checkVoters(t, r.Voters, record.Acked())
 	t.Logf("%d proofs were acknowledged, and none is lost", record.Len())
+}
+
+// TestUpgrade_ToPolicyVersion2 upgrades a shop's region, and applies its policy as soon as the region can run it.
+func TestUpgrade_ToPolicyVersion2(t *testing.T) {
+	r := Bootstrap(t, Options{Binary: os.Getenv("BIZRA_OLD")})
+	s := openShop(t, r)
+	apply := func() (string, int) {
+		_, stderr, code := Run(t, "", builtPrograms(t).bizra, "constitution", "apply", writeShopPolicy(t), "--yes",
+			"--node", r.Voters[0].Socket(), "--operator-key", r.Operator)
+		return stderr, code
+	}
+
+	for i, v := range r.Voters {
+		v.Stop()
+		v.Use(builtPrograms(t).bizra)
+		v.Start()
+		v.AwaitReady()
+		if i == 0 {
+			if stderr, code := apply(); code == 0 || !strings.Contains(stderr, "region "+r.Name) {
+				t.Fatalf("with two old voters, exit %d: %s", code, stderr)
+			}
+		}
+	}
+	check.Eventually(t, 3*time.Minute, "the region activates state version 5", func() bool {
+		status, err := r.Voters[0].Status(t.Context())
+		return err == nil && status.StateVersion.Active == 5
+	})
+	if stderr, code := apply(); code != 0 {
+		t.Fatalf("exit %d: %s", code, stderr)
+	}
+
+	r.binary = builtPrograms(t).bizra
+	s.serve("USD")
+	leader := r.Leader()
+	leader.Kill()
+	leader.Start()
+	leader.AwaitReady()
+	s.serve("EUR")
+	s.serve("JPY")
+	s.close()
+}
+
+// TestUpgrade_WaitsForEveryRegion upgrades three of four regions. They attest each other, but must keep their policy.
+func TestUpgrade_WaitsForEveryRegion(t *testing.T) {
+	regions := BootstrapFederation(t, Options{Name: "demo", Voters: 1, Binary: os.Getenv("BIZRA_OLD")}, "eu", "jp", "uk", "us")
+	for i, r := range regions[:3] {
+		v := r.Voters[0]
+		v.Stop()
+		v.Use(builtPrograms(t).bizra)
+		v.Start("--join", regions[i+1].Voters[0].Ready.Address)
+		v.AwaitReady()
+	}
+
+	eu := regions[0]
+	_, stderr, code := Run(t, "", builtPrograms(t).bizra, "constitution", "apply", writeShopPolicy(t), "--yes",
+		"--node", eu.Voters[0].Socket(), "--operator-key", eu.Operator)
+	if code == 0 || !strings.Contains(stderr, "region us") {
+		t.Errorf("with an old region, exit %d: %s", code, stderr)
+	}
 }

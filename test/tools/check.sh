@@ -180,7 +180,7 @@ upgrade) ## Upgrade a region under load from an earlier commit, then roll back; 
 	git archive "${UPGRADE_FROM:?run make check-upgrade}" | tar -x -C bin/old
 	"$GO" build -C bin/old -ldflags "-s -w -X main.version=$UPGRADE_FROM" -o ../bizra-old ./cmd/bizra
 	rm -rf bin/old
-	BIZRA_OLD=$PWD/bin/bizra-old "$GO" test -count=1 -v -tags upgrade -run '^TestUpgrade_UnderLoad$' ./test/e2e
+	BIZRA_OLD=$PWD/bin/bizra-old "$GO" test -count=1 -v -tags upgrade -run '^TestUpgrade_(UnderLoad|ToPolicyVersion2|WaitsForEveryRegion)$' ./test/e2e
 	;;
 drills) ## Test regions on isolated networks with slow links and disks, NAT, partitions, clock skew, IPv6 and no DNS (requires ip, iptables and strace); FLAGS=Faults/NAT runs a subset
 	"$GO" test -c -tags drills -o bin/drills.test ./test/e2e

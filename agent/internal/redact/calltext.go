@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/protocol/action"
 )
 
 // An agent must not be able to choose how its call appears in the log. So the kind of the tool decides what the line
@@ -37,7 +36,7 @@ func Command(tool, dir string, input map[string]any) string {
 	if subject == "" && len(input) > 0 {
 		masked := secret.MaskValue(truncateStrings(input, maskedBeyond*CommandMax))
 		share := CommandMax/len(input) + CommandMax/8
-		return OneLine(action.FormatCall(tool, string(homefile.Encode(masked)), share), CommandMax)
+		return OneLine(format.Call(tool, string(homefile.Encode(masked)), share), CommandMax)
 	}
 	return OneLine(tool+" "+strings.TrimPrefix(subject, dir+"/"), CommandMax)
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
@@ -27,17 +25,6 @@ type Simulation struct {
 }
 
 type conversation struct{ agent, session string }
-
-// window is one period of a rule's limit, for an agent and its replicas.
-type window struct {
-	owner, agent, rule string
-	period             int64
-}
-
-func windowOf(who *effect.Who, rule *effect.Rule, at time.Time) window {
-	start, _ := rule.Above.Per.Bounds(at.UnixMilli())
-	return window{owner: who.Owner, agent: cmp.Or(who.Name, who.Agent), rule: rule.Name, period: start}
-}
 
 // amountOf returns what a call counts toward a rule's limit, in millionths.
 func amountOf(rule *effect.Rule, amounts map[string]int64) (millionths int64, known bool) {
@@ -74,7 +61,7 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 	session := conversation{agent: one.Who.Agent, session: one.Session}
 	env := policy.Environment{BizraHome: r.own, Who: &one.Who, Now: one.At, Earlier: r.earlier[session]}
 	env.Fits = func(rule *effect.Rule, millionths int64) bool {
-		return r.used[windowOf(&one.Who, rule, one.At)]+millionths <= rule.Above.Most
+		return r.used[windowOfCase(one.Who, rule, one.At, call.Input)]+millionths <= rule.Above.Most
 	}
 	if call.Tool == "" {
 		ruled = r.evaluateEffects(one.Effects, &env)
@@ -87,7 +74,7 @@ func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err 
 
 	for _, rule := range ruled.Counted {
 		amount, _ := amountOf(rule, ruled.Amounts)
-		r.used[windowOf(&one.Who, rule, one.At)] += amount
+		r.used[windowOfCase(one.Who, rule, one.At, call.Input)] += amount
 	}
 	r.earlier[session] = append(r.earlier[session], r.evaluator.ToEarlierCall(call, one.At))
 	return ruled, nil
@@ -100,7 +87,9 @@ func runs(one *constitution.Case, ruled *policy.Ruling) bool {
 
 // evaluateEffects decides as a region does about a proof that has nothing but effects. No condition clears that.
 func (r *Simulation) evaluateEffects(effects []effect.Effect, env *policy.Environment) policy.Ruling {
-	fits := func(rule *effect.Rule) bool { return rule.Above.Sum == "" && env.Fits(rule, effect.AmountUnit) }
+	fits := func(rule *effect.Rule) bool {
+		return rule.Above.Sum == "" && rule.Above.Each == "" && env.Fits(rule, effect.AmountUnit)
+	}
 	decision := effect.Decide(r.rules, effect.Call{Who: env.Who, Effects: effects, Fits: fits})
 
 	ruled := policy.Ruling{Verdict: decision.Verdict, Effects: effects}
@@ -150,10 +139,23 @@ func (f *File) Test(cases []constitution.Case, dir, own string) (*CaseReport, er
 			return nil, fmt.Errorf("%s:%d: %w", one.File, one.Line, err)
 		}
 
-		decided[ruled.Rule] = true
-		_, withoutLayer := effect.SplitName(ruled.Rule)
+		// Each rule that holds a call needs its approver, so each has decided.
+		deciding := []string{ruled.Rule}
+		for _, rule := range ruled.ApprovalRules {
+			if ruled.Verdict == effect.Ask && rule.Version2 {
+				deciding = append(deciding, rule.Name)
+			}
+		}
+
+		hasRule := one.Rule == ""
+		for _, name := range deciding {
+			_, withoutLayer := effect.SplitName(name)
+			hasRule = hasRule || one.Rule == name || one.Rule == withoutLayer
+			decided[name] = true
+		}
+
 		isExpected := ruled.Verdict == one.Expect || (one.Expect == effect.Allow && runs(one, &ruled))
-		if !isExpected || !slices.Contains([]string{"", ruled.Rule, withoutLayer}, one.Rule) {
+		if !isExpected || !hasRule {
 			report.Failed = append(report.Failed, newFailedCase(one, &ruled))
 		}
 	}

@@ -78,7 +78,10 @@ func TestRecipes(t *testing.T) {
 	}
 	for _, recipe := range recipes {
 		title, _, _ := strings.Cut(recipe, "\n")
-		file := mustRead(t, "extends: default\n"+between(recipe, "```yaml\n", "```"))
+		file, err := Read([]byte("version: 2\nextends: default\n"+between(recipe, "```yaml\n", "```")), effect.FederationLayer, nil)
+		if err != nil {
+			t.Fatalf("%s: %v", title, err)
+		}
 		cases := parseCases(t, title, between(recipe, "```yaml cases.yaml\n", "```"))
 		if report := runCases(t, file, cases); !report.OK || len(file.Warnings) > 0 {
 			t.Errorf("%s: got the failures %v and the warnings %v, want none", title, report.Failed, file.Warnings)
@@ -128,5 +131,21 @@ func TestCases_CountApprovedCall(t *testing.T) {
 
 	if got := runCases(t, file, cases).Failed; len(got) != 1 || got[0].Line != 9 {
 		t.Errorf("got %v, want only the last case to fail, because no approval overrides a denial", got)
+	}
+}
+
+func TestCases_Version2CountsMCPToolUnderBareName(t *testing.T) {
+	file, err := Read([]byte(`version: 2
+rules: [{name: daily, deny: {tool: refund}, above: {sum: amount, limit: 500, per: day}}]`), effect.FederationLayer, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cases := parseCases(t, "cases", `
+- {expect: allow, agent: shop.a, tool: mcp__shop__refund, args: {amount: 300}}
+- {expect: allow, agent: shop.b, tool: refund, args: {amount: 300}}
+- {expect: deny, rule: daily, agent: shop.a, tool: refund, args: {amount: 300}}`)
+	if report := runCases(t, file, cases); !report.OK {
+		t.Error(report.Failed)
 	}
 }

@@ -64,6 +64,8 @@ type hit struct {
 	terms   [sha256.Size]byte
 	verdict effect.Verdict
 	by      string
+	people  int64  // who must sign for by
+	hasSeat bool   // its team signs in addition to others
 	unknown string // "" if it certainly applies
 	used    usage
 }
@@ -125,7 +127,7 @@ func compareSigners(was, now []hit) *Change {
 	var change *Change
 	for _, one := range slices.Concat(now, was) {
 		sameRule := slices.Contains(was, one) && slices.Contains(now, one)
-		sameSigner := slices.Contains(from, one.by) && slices.Contains(to, one.by)
+		sameSigner := countOf(from, one.by) > 0 && countOf(from, one.by) == countOf(to, one.by)
 		switch {
 		case one.by == "" || sameRule || sameSigner:
 		case one.unknown != "":
@@ -145,15 +147,24 @@ func compareSigners(was, now []hit) *Change {
 	return change
 }
 
-// requiredSigners returns whose signatures the hits certainly demand, sorted.
+// requiredSigners returns whose signatures the hits certainly demand, sorted, and once for each person.
 func requiredSigners(hits []hit) (by []string) {
 	for _, one := range hits {
-		if one.by != "" && one.unknown == "" {
+		for one.by != "" && one.unknown == "" && countOf(by, one.by) < one.people {
 			by = append(by, one.by)
 		}
 	}
 	slices.Sort(by)
-	return slices.Compact(by)
+	return by
+}
+
+func countOf(signers []string, by string) (count int64) {
+	for _, signer := range signers {
+		if signer == by {
+			count++
+		}
+	}
+	return count
 }
 
 // findUnsharedHit returns the first hit that is stricter than the certain verdict and is not among others, or
@@ -260,7 +271,8 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 		}
 		applied[i] = true
 
-		one := hit{rule: rule.Name, terms: rule.terms, verdict: rule.Decision, by: rule.By}
+		one := hit{rule: rule.Name, terms: rule.terms, verdict: rule.Decision, by: rule.By, hasSeat: rule.Version2}
+		one.people = max(rule.Approvers, 1)
 		if slices.Contains(selected.Guessed, i) {
 			one.verdict = effect.Ask
 		}
@@ -284,7 +296,7 @@ func (s *side) evaluate(call recordedCall) (hits []hit) {
 
 // findConflicts returns a denial for each pair of hits that require approval by different teams.
 func findConflicts(hits []hit) (denials []hit) {
-	needsTeam := func(one hit) bool { return strings.HasPrefix(one.by, effect.TeamPrefix) }
+	needsTeam := func(one hit) bool { return strings.HasPrefix(one.by, effect.TeamPrefix) && !one.hasSeat }
 	for i, first := range hits {
 		for _, second := range hits[i+1:] {
 			if needsTeam(first) && needsTeam(second) && first.by != second.by {
@@ -360,10 +372,23 @@ func (s *side) mayExceed(rule *effect.Rule, call recordedCall, one *hit, costs m
 		cost.least = 0
 	}
 
-	who := cmp.Or(call.who, &effect.Who{Agent: call.AgentID})
-	period := windowOf(who, rule, parseTime(call.At))
+	who := cmp.Or(call.who, &effect.Who{Agent: call.AgentID, Unattended: true})
+	period := windowOf(who, call.isAdded, rule, parseTime(call.At), call.args)
+	hidden := period
+	hidden.value = anyValue
+	isHidden := func(name string) bool { return !call.showsArgument(name) }
+	if slices.ContainsFunc(rule.Above.EachNames(), isHidden) {
+		costs[hidden] = usage{most: cost.most}
+		one.unknown = cmp.Or(one.unknown, unknownLimit)
+		return true
+	}
+	if rule.Above.Each != "" && period.value == "" {
+		return true // as without an amount
+	}
+
 	costs[period] = cost
 	one.used = s.used[period]
+	one.used.most = min(one.used.most+s.used[hidden].most, beyondLimits)
 	if one.used.least+cost.least <= rule.Above.Most {
 		one.unknown = cmp.Or(one.unknown, unknownLimit)
 	}

@@ -161,7 +161,7 @@ func (l ruleLint) lintOverlaps(others []effect.Rule) {
 			return
 		}
 
-		conflict := l.rule.By != "" && other.By != "" && l.rule.By != other.By
+		conflict := l.rule.By != "" && other.By != "" && l.rule.By != other.By && !l.rule.Version2 && !other.Version2
 		meet := (hides && alwaysApplies(other)) || (covers(&l.rule.Match, &other.Match) && alwaysApplies(l.rule))
 		if conflict && meet {
 			l.warn("by", "calls that also require approval under rule %s can never be approved: "+

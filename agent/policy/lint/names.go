@@ -104,6 +104,9 @@ func (c *nameCheck) checkRule(index int, rule *effect.Rule) {
 
 	c.moveToRule(index, "above")
 	c.checkArgumentField(rule.Above.Sum)
+	for _, name := range rule.Above.EachNames() {
+		c.checkArgumentField(name)
+	}
 
 	c.moveToRule(index, "when")
 	names := condition.FindNames(rule.When.Text)

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -17,6 +17,7 @@ import (
 type recordedCall struct {
 	*wire.Call
 	who     *effect.Who // nil if the registry no longer has its agent
+	isAdded bool        // see [wire.Agent.Added]
 	current bool        // the region evaluated it under the active rules
 
 	args        pci.Value
@@ -25,16 +26,20 @@ type recordedCall struct {
 	showsValues bool // and none is masked or cut
 }
 
-func indexAgents(agents []wire.Agent) map[string]*effect.Who {
-	byID := map[string]*effect.Who{}
+func indexAgents(agents []wire.Agent) map[string]*wire.Agent {
+	byID := map[string]*wire.Agent{}
 	for i := range agents {
-		byID[agents[i].AgentID] = agents[i].Who()
+		byID[agents[i].AgentID] = &agents[i]
 	}
 	return byID
 }
 
-func newRecordedCall(call *wire.Call, agents map[string]*effect.Who) recordedCall {
-	past := recordedCall{Call: call, who: agents[call.AgentID]}
+func newRecordedCall(call *wire.Call, agents map[string]*wire.Agent) recordedCall {
+	past := recordedCall{Call: call}
+	if agent := agents[call.AgentID]; agent != nil {
+		past.who, past.isAdded = agent.Who(), agent.Added
+	}
+
 	switch {
 	case call.ArgumentsState != "" || call.ArgumentsInvalid:
 	case call.Command != "" && !call.IsInLocalLog():
@@ -79,7 +84,7 @@ func (c *recordedCall) showsArgument(name string) bool {
 	case c.isCommand:
 		// The row would not have a command if the call had this argument, unless rows omit it.
 		probe, _ := pci.FromGo(map[string]any{"command": c.Command, name: true})
-		return action.CommandOf(c.Tool, probe) == ""
+		return format.CommandOf(c.Tool, probe) == ""
 	default:
 		return c.showsNames && c.args.Kind() == pci.ObjectKind
 	}

@@ -23,7 +23,7 @@ import (
 type Survey struct {
 	file      *File
 	tools     effect.Declarations
-	agents    map[string]*effect.Who
+	agents    map[string]*wire.Agent
 	rules     []surveyedRule // of all layers
 	selectors []effect.Rule  // theirs, in audit mode, so that [effect.Decide] lists all that select a call
 
@@ -54,7 +54,7 @@ type tally struct {
 
 // NewSurvey returns a survey of a file. next is the policy that includes it.
 func NewSurvey(file *File, next *settings.Policy, agents []wire.Agent) *Survey {
-	s := &Survey{
+	survey := &Survey{
 		file:     file,
 		tools:    next.Tools,
 		agents:   indexAgents(agents),
@@ -70,16 +70,19 @@ func NewSurvey(file *File, next *settings.Policy, agents []wire.Agent) *Survey {
 		}
 		isWhole := func(path []string) bool { return len(path) == 0 }
 		one.arguments = slices.DeleteFunc(slices.Clone(one.condition.names.Arguments), isWhole)
+		for _, name := range rule.Above.EachNames() {
+			one.arguments = append(one.arguments, []string{name})
+		}
 		if rule.Above.Sum != "" {
 			one.arguments = append(one.arguments, []string{rule.Above.Sum})
 		}
 
 		if len(one.arguments)+len(one.condition.names.Tools) > 0 {
-			s.rules = append(s.rules, one)
-			s.selectors = append(s.selectors, effect.Rule{Match: rule.Match, Audit: true})
+			survey.rules = append(survey.rules, one)
+			survey.selectors = append(survey.selectors, effect.Rule{Match: rule.Match, Audit: true})
 		}
 	}
-	return s
+	return survey
 }
 
 // ReadsArguments reports whether a rule of the file reads an argument by name.
@@ -206,7 +209,7 @@ func (r *surveyedRule) readsArgumentsOf(tool string) bool {
 
 	others := []string{"args", "texts", "programs", "context", "earlier", "now"}
 	holds, isKnown := r.condition.evaluateWithout(&condition.Facts{Tool: tool}, others...)
-	return !isKnown || (holds && r.Above.Sum != "")
+	return !isKnown || (holds && (r.Above.Sum != "" || r.Above.Each != ""))
 }
 
 // countArguments notes which of a rule's arguments a call has.
@@ -296,7 +299,7 @@ func (s *Survey) checkCurrency(readers []*surveyedRule, call recordedCall) {
 	}
 
 	for _, rule := range readers {
-		for _, path := range rule.condition.names.Arguments {
+		for _, path := range rule.arguments {
 			isPrefix := func(of []string) bool { return len(path) <= len(of) && slices.Equal(path, of[:len(path)]) }
 			if len(path) > 0 && slices.ContainsFunc(currencies, isPrefix) {
 				return

@@ -10,7 +10,8 @@ import (
 func (c *SSO) signOut(r *http.Request) {
 	cookie := c.sessionCookieOf(r)
 	cipher := c.cookieCipher()
-	if cipher.decrypt(purposeToken, cookie, new(string)) != nil && cipher.decrypt(purposeSession, cookie, new(any)) != nil {
+	hasToken := cipher.decrypt(purposeToken, cookie, new(string)) == nil
+	if !hasToken && cipher.decrypt(purposeSession, cookie, new(any)) != nil {
 		return // anybody could fill the memory with others
 	}
 
@@ -19,7 +20,9 @@ func (c *SSO) signOut(r *http.Request) {
 	if c.signedOut == nil {
 		c.signedOut = map[string]time.Time{}
 	}
-	maps.DeleteFunc(c.signedOut, func(_ string, at time.Time) bool { return time.Since(at) > tokenRemember+clocksDiffer })
+	maps.DeleteFunc(c.signedOut, func(_ string, at time.Time) bool {
+		return time.Since(at) > tokenRemember+clocksDiffer
+	})
 	c.signedOut[cookie] = time.Now()
 }
 

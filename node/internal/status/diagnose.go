@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -180,6 +181,11 @@ func (d *diagnosis) checkUpkeep() {
 		d.add("reload-failed", wire.SeverityFault, d.Node+" could not reload its configuration",
 			"Any tokens, readers and rules that you deleted were revoked, but other changes may not have been applied.",
 			"Check the node’s log, fix the error, and reload or restart the node.")
+	}
+	if key := d.LimitKey; key != nil && key.Lost {
+		d.add("limit-key-lost", wire.SeverityFault, d.Node+" has lost the key of the limits",
+			"While it leads, every call exceeds the limits with `each`.",
+			"Unless another voter has the key, "+outcome.RestartLimitsAdvice(key.Digest)+".")
 	}
 	if d.IndexFailed {
 		d.add("index-failed", wire.SeverityWarning, d.Node+" could not open its call index",

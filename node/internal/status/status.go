@@ -68,6 +68,7 @@ type Reporter struct {
 	Mirrors           func() *follow.Mirrors // nil on a read replica, and if there are no other regions
 	Attest            func() attest.MachineStatus
 	KeywordSearchOnly func() bool
+	LimitKey          func() *wire.LimitKeyStatus
 	DirMissing        func() bool // the data directory is gone
 	Logger            *slog.Logger
 
@@ -182,6 +183,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.IndexFailed = rp.IndexFailed.Load()
 	status.PortPressure = p2p.PressureOf(rp.Host).Fullest
 	status.KeywordSearchOnly = rp.KeywordSearchOnly()
+	status.LimitKey = rp.LimitKey()
 	status.Expiries = rp.listExpiries()
 
 	names := nodeNames(rp.Roster.ByID())

@@ -88,8 +88,10 @@ type message struct {
 	Agent string               `json:"agent"`
 	Tool  string               `json:"tool"`
 	Rule  string               `json:"rule"`  // all that ask, separated by commas
-	Team  string               `json:"team"`  // of the receiver
+	Team  string               `json:"team"`  // of the receiver; for [AllCalls], those that the call needs, if any
 	Until outcome.Time         `json:"until"` // when the state ends
+
+	Missing []string `json:"missing,omitempty"` // if several people must sign, those who have not
 }
 
 // messageID is the same on all nodes. It differs for each state and decision, and if the same call asks again.
@@ -103,8 +105,19 @@ func newMessage(call *approvals.Request, team string) message {
 		State: call.State, ID: wire.RequestName(id, call.Entry), Call: id,
 		Team: team, Until: outcome.Time(call.UntilMillis),
 		Agent: sanitizeName(cmp.Or(call.Agent.Name, call.Agent.ID)), Tool: sanitizeName(call.Tool),
-		Rule: strings.Join(call.Rules, ","),
+		Rule: strings.Join(call.Rules, ","), Missing: call.Missing,
 	}
+
+	var teams []string
+	for _, by := range call.By {
+		if name, isTeam := strings.CutPrefix(by, effect.TeamPrefix); isTeam {
+			teams = append(teams, name)
+		}
+	}
+	if team == AllCalls && len(teams) > 0 {
+		m.Team = strings.Join(teams, ",")
+	}
+
 	m.Text = m.describe(call)
 	return m
 }
@@ -126,6 +139,9 @@ func (m *message) describe(call *approvals.Request) string {
 		because := ""
 		if len(call.Rules) > 0 {
 			because = " (rule " + format.List(call.Rules) + ")"
+		}
+		if len(call.Missing) > 0 {
+			because += ". It needs a signature by " + format.List(call.Missing)
 		}
 		if call.Repeats != 0 {
 			because += fmt.Sprintf(". This is a REPEAT of entry %d, which may have run", call.Repeats)

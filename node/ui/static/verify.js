@@ -28,6 +28,7 @@ function callLines({ call, approval }) {
     // A name is not unique, so the signer's ID follows it.
     const signer = [approval.person, approval.approver].filter(Boolean).map((name) => JSON.stringify(name)).join(' as ')
     lines.push(`approved by: ${signer} in entry ${approval.index}, with a ${approval.kind} approval ${covers}`)
+    if (approval.also) lines.push(`also signed, by the region's record: ${approval.also.map((name) => JSON.stringify(name)).join(', ')}`)
   } else if (approval) {
     lines.push(`approval: ${approval.kind}, so no signature was verified`)
   }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -172,7 +171,7 @@ func (r *Row) setArguments(input pci.Value) {
 	// A machine's log has its own summary of every call, and the row keeps that as its command.
 	command := ""
 	if !r.IsInLocalLog() {
-		command = action.CommandOf(r.Tool, input)
+		command = format.CommandOf(r.Tool, input)
 		r.Command = command
 	}
 

@@ -24,7 +24,7 @@ func Matches(query *wire.CallQuery, call *wire.Call) bool {
 		{query.Person, []string{call.Person}},
 		{query.Result, []string{call.Result}},
 		{query.LedgerSession, []string{call.Session}},
-		{query.By, []string{call.Approver, call.ApprovedBy}},
+		{query.By, call.Approvers()},
 	} {
 		if filter.wanted != "" && !slices.Contains(filter.values, filter.wanted) {
 			return false

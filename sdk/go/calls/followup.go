@@ -30,6 +30,9 @@ type Followup struct {
 	ApprovedBy string               `json:"approved_by,omitempty"`
 	Reason     string               `json:"reason,omitempty"`
 	ReasonSum  []byte               `json:"reason_sum,omitempty"`
+
+	// Signed lists those who have signed a request that needs several people, without Approver. See [Followup.After].
+	Signed []outcome.Signature `json:"signed,omitempty"`
 }
 
 // FollowupOf returns what an entry says about an earlier call, or nil if it says nothing.
@@ -40,6 +43,8 @@ func FollowupOf(e *entry.Entry) *Followup {
 
 	followup := &Followup{Call: e.Outcome.Ends, Entry: e.Index}
 	switch name := e.Envelope.Payload.Action; {
+	case awaitsOtherSigners(e):
+		return nil
 	case name == action.ApprovalGrant, name == action.ApprovalEnd:
 		followup.addDecision(e)
 	case e.Outcome.Verdict == outcome.Held:
@@ -52,6 +57,54 @@ func FollowupOf(e *entry.Entry) *Followup {
 		return nil
 	}
 	return followup
+}
+
+func awaitsOtherSigners(e *entry.Entry) bool {
+	return e.Accepted(action.ApprovalGrant) && e.Outcome.Ruling != nil && e.Outcome.Ruling.Request != 0
+}
+
+// FollowupOrSignatureOf is [FollowupOf] for a reader that calls [Followup.After]. It also returns a signature that
+// leaves its request pending.
+func FollowupOrSignatureOf(e *entry.Entry) *Followup {
+	if !awaitsOtherSigners(e) || e.Outcome.Ends == 0 {
+		return FollowupOf(e)
+	}
+
+	signature := outcome.Signature{
+		ApprovedBy: e.DecidedBy(), Grant: e.Index,
+		Approver: e.Envelope.Sender.AgentID, At: outcome.Time(e.ClockMillis()),
+	}
+	return &Followup{
+		Call: e.Outcome.Ends, Entry: e.Index, State: outcome.RequestPending, Signed: []outcome.Signature{signature},
+	}
+}
+
+// After returns the followup that counts if f comes after earlier, which may be nil. It keeps the earlier signers.
+func (f *Followup) After(earlier *Followup) *Followup {
+	switch {
+	case earlier == nil:
+		return f
+	case !f.Overrides() && earlier.State != outcome.RequestPending:
+		return earlier
+	}
+
+	signers := slices.Clone(earlier.Signed)
+	if earlier.State == outcome.RequestApproved && len(earlier.Signed)+len(f.Signed) > 0 {
+		signers = append(signers,
+			outcome.Signature{ApprovedBy: earlier.ApprovedBy, Grant: earlier.Entry, Approver: earlier.Approver})
+	}
+
+	merged := *f
+	merged.Signed = append(slices.DeleteFunc(signers, f.renews), f.Signed...)
+	return &merged
+}
+
+// renews reports whether the followup is a later signature with the same key.
+func (f *Followup) renews(old outcome.Signature) bool {
+	if f.State == outcome.RequestApproved {
+		return old.Approver == f.Approver
+	}
+	return len(f.Signed) > 0 && old.Approver == f.Signed[0].Approver
 }
 
 // Overrides reports whether the followup replaces an earlier one of its call. An agent that withdraws or replaces its
@@ -110,7 +163,10 @@ func (r *Row) Complete(followup *Followup, now time.Time) {
 	case followup == nil:
 	case followup.State != "":
 		r.RequestState = followup.State
-		r.Decided = followup.Entry
+		r.AlsoApprovedBy = followup.Signed
+		if followup.State != outcome.RequestPending {
+			r.Decided = followup.Entry
+		}
 		r.SetApprover(followup.Approver, followup.ApprovedBy)
 		r.Reason = followup.Reason
 		r.ReasonSum = followup.ReasonSum

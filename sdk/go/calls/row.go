@@ -162,6 +162,7 @@ func (r *Row) addApproval(e *entry.Entry) {
 	r.Grant = ruling.Grant
 	r.Approver = ruling.Approver
 	r.ApprovedBy = ruling.ApprovedBy
+	r.AlsoApprovedBy = ruling.Also
 	switch ruling.Approval {
 	case outcome.ApprovalPrompt:
 		r.Approver = outcome.ApprovalPrompt

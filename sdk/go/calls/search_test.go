@@ -6,7 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/calls"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -56,7 +56,7 @@ func TestHasTerms_MatchesOnlyWholeValuesAndWords(t *testing.T) {
 
 func TestHasTerms_FindsArgumentsInLocalLine(t *testing.T) {
 	const arguments = `{"name":"Ann Lee","order":"A-1042","qty":7,"to":["zoë@example.com","x@y.z"],"user":"cus_70"}`
-	call := &wire.Call{Command: action.FormatCall("mail", arguments, 0)}
+	call := &wire.Call{Command: format.Call("mail", arguments, 0)}
 
 	for text, want := range map[string]bool{
 		"A-1042": true, `"Ann Lee"`: true, "7": true, "zoë@example.com": true, "cus_70": true,

@@ -326,3 +326,8 @@ func (c *Client) Stale() *Client {
 	stale.cfg.Stale = true
 	return stale
 }
+
+// AgentLimits returns what an agent has used of the limits of the rules. It requires the reader role.
+func (c *Client) AgentLimits(ctx context.Context, id string) (*wire.AgentLimits, error) {
+	return get[wire.AgentLimits](ctx, c, "read the limits of agent "+id, "/v1/agents/"+escape(id)+"/limits", nil)
+}

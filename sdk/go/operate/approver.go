@@ -23,6 +23,9 @@ import (
 // OneTimeApprovalTTL is how long an agent has to use a one-time approval.
 const OneTimeApprovalTTL = time.Hour
 
+// approvalLifetimeMax is the region's limit of 30 days, less an hour for clocks that differ.
+const approvalLifetimeMax = 30*24*time.Hour - time.Hour
+
 // Limits on the number of calls per state that an approver fetches from its region.
 const (
 	PageCallsMax = 50  // for display in full
@@ -403,7 +406,7 @@ func (a *Approver) Decide(ctx context.Context, call *PendingCall, decision Decis
 	}
 
 	err = a.submitDecision(ctx, call, decision, signer)
-	if err == nil && call.Local {
+	if err == nil && call.Local && (len(call.Missing) < 2 || decision.Choice.isRejection()) {
 		a.Workstation.Decided(call, signer.ID(), !decision.Choice.isRejection())
 	}
 	if err != nil || decision.Choice != ReportCall {
@@ -432,6 +435,13 @@ func (a *Approver) submitDecision(
 
 	approval := client.GrantFor(&call.Request, time.Now().Add(OneTimeApprovalTTL))
 	approval.Reason = decision.Reason
+
+	// A signature must last while others can still sign, and then leave the agent its time.
+	if len(call.Missing) > 1 {
+		latest := time.Now().Add(approvalLifetimeMax)
+		ends := []time.Time{call.Until.Time().Add(OneTimeApprovalTTL), latest}
+		approval.Until = slices.MinFunc(ends, time.Time.Compare)
+	}
 	if decision.Choice == ApproveFor {
 		approval.Until = time.Now().Add(decision.For)
 		approval.Once = false

@@ -89,6 +89,12 @@ func (o *Operator) Propose(
 		}
 	}
 
+	if next.Constitution.Version2 && !current.Constitution.Version2 {
+		if err := CheckVersion2(ctx, o.Client); err != nil {
+			return Proposal{}, err
+		}
+	}
+
 	digest := digestOf(next)
 	send := func(actionName string) (*outcome.Receipt, error) {
 		data := map[string]any{"version": next.Version, "digest": digest}

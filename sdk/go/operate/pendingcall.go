@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -58,15 +57,24 @@ type Argument struct{ Name, Text string }
 
 // ListArguments returns the fields of a JSON object. Any other value becomes the argument "input".
 func ListArguments(input pci.Value) (all []Argument) {
-	fields := action.Arguments(input)
+	fields := format.Arguments(input)
 	if input.Kind() != pci.ObjectKind && input != (pci.Value{}) {
 		fields = []pci.Field{{Name: "input", Value: input}}
 	}
 
 	for _, field := range fields {
-		all = append(all, Argument{Name: action.Word(field.Name), Text: formatArgument(field.Value)})
+		all = append(all, Argument{Name: format.Word(field.Name), Text: formatArgument(field.Value)})
 	}
 	return all
+}
+
+// NestedAmounts is [format.NestedAmounts] for a result of [ListArguments].
+func NestedAmounts(argument Argument) (amounts []Argument) {
+	value, _ := pci.Parse([]byte(argument.Text), pci.Limits{BytesMax: argumentsBytesMax}) // other text has no fields
+	for _, amount := range format.NestedAmounts(pci.Field{Name: argument.Name, Value: value}) {
+		amounts = append(amounts, Argument{Name: format.Word(amount.Name), Text: formatArgument(amount.Value)})
+	}
+	return amounts
 }
 
 // formatArgument returns the display text of an argument. It gets its own line or block, so a string needs no quotes to
@@ -76,7 +84,7 @@ func formatArgument(value pci.Value) string {
 
 	// Quote a string that is empty or could pass for another kind of JSON value.
 	if _, err := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax}); text == "" || err == nil {
-		return action.PlainJSON(value)
+		return format.PlainJSON(value)
 	}
 	return text
 }
@@ -84,7 +92,7 @@ func formatArgument(value pci.Value) string {
 // NewPendingCall prepares a request for display. It sets Warning if the request's text is missing or invalid.
 func NewPendingCall(request *wire.Request) PendingCall {
 	call := PendingCall{Request: *request, ID: wire.RequestName(request.Call, request.Entry)}
-	call.Summary = action.Word(request.Tool)
+	call.Summary = format.Word(request.Tool)
 	if request.Hidden {
 		return call
 	}
@@ -131,7 +139,7 @@ func (c *PendingCall) parseDetails() error {
 		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
 	}
 
-	c.Summary = format.Truncate(action.FormatCall(c.Tool, input.Canonical(), summaryValueBytesMax), summaryBytesMax)
+	c.Summary = format.Truncate(format.Call(c.Tool, input.Canonical(), summaryValueBytesMax), summaryBytesMax)
 	c.MarkRepeat()
 	return nil
 }
@@ -164,7 +172,7 @@ func (c *PendingCall) DescribeEarlier() string {
 		return text + " It may have been for another customer."
 	}
 	if c.Key != "" {
-		text += " Look up this idempotency key at the tool: " + action.Word(c.Key)
+		text += " Look up this idempotency key at the tool: " + format.Word(c.Key)
 	}
 	return text
 }
@@ -186,7 +194,11 @@ func (c *PendingCall) Agent() string {
 // Needs describes whose signature the call requires, such as "team finance".
 func (c *PendingCall) Needs() string {
 	var signers []string
-	for _, by := range c.By {
+	needed := c.By
+	if len(c.Missing) > 0 {
+		needed = c.Missing
+	}
+	for _, by := range needed {
 		if team, isTeam := strings.CutPrefix(by, effect.TeamPrefix); isTeam {
 			signers = append(signers, "team "+team)
 		} else {

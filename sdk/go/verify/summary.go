@@ -74,6 +74,12 @@ func Summarize(report *certificate.BundleReport) *Summary {
 		verdict += describeApproval(report.Approval, strings.Join(rules, ", "))
 		summary.Approver = report.Approval.Approver
 		summary.Grant = describeGrant(report)
+
+		// A bundle has only the last signature. The others are attested, and have bundles of their own.
+		for _, other := range entry.Outcome.Ruling.Also {
+			summary.Grant = strings.TrimPrefix(summary.Grant+fmt.Sprintf(
+				"; by the region's record, %q also signed in entry %d", other.ApprovedBy, other.Grant), "; ")
+		}
 	}
 	if report.Call != nil {
 		summary.Request = describeApprovalRequest(report)
@@ -161,7 +167,7 @@ func describeStep(data pci.Value, attachments []attachment.Attachment, call *cer
 
 	description, descriptionWithheld := textOf(data.At("meta", "description"), attachments)
 	if description != "" {
-		text += fmt.Sprintf(", described as %q", format.Truncate(description, action.ValueBytesMax))
+		text += fmt.Sprintf(", described as %q", format.Truncate(description, format.ValueBytesMax))
 	}
 
 	// Every call moves its session to the state computing.
@@ -181,13 +187,13 @@ func describeStep(data pci.Value, attachments []attachment.Attachment, call *cer
 // signed, and says why the arguments are missing.
 func describeToolCall(data pci.Value, call *certificate.Call) string {
 	if call.Arguments != "" {
-		return action.FormatCall(call.Tool, call.Arguments, action.ValueBytesMax)
+		return format.Call(call.Tool, call.Arguments, format.ValueBytesMax)
 	}
 
-	text := action.FormatCall(call.Tool, "", action.ValueBytesMax)
+	text := format.Call(call.Tool, "", format.ValueBytesMax)
 	for _, amount := range data.At("amounts").Fields() {
 		millionths, _ := amount.Value.Int64() // the region records no other form
-		text += fmt.Sprintf(", %s %s", action.Word(amount.Name), effect.FormatAmount(millionths))
+		text += fmt.Sprintf(", %s %s", format.Word(amount.Name), effect.FormatAmount(millionths))
 	}
 
 	switch {

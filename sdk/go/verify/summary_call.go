@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -56,7 +56,7 @@ func describeApprovalRequest(report *certificate.BundleReport) string {
 		return ""
 	}
 
-	call := action.FormatCall(report.Call.Tool, arguments.Canonical(), action.ValueBytesMax)
+	call := format.Call(report.Call.Tool, arguments.Canonical(), format.ValueBytesMax)
 	return call + " (self-reported by the agent)"
 }
 

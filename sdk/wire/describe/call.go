@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -83,13 +83,13 @@ func LocalTime(text string) time.Time {
 }
 
 // Command formats the row of a call on one line: its command, or else its tool with its arguments or the reason why
-// they are missing. It never uses the agent's description. valueBytesMax is as in [action.FormatCall].
+// they are missing. It never uses the agent's description. valueBytesMax is as in [format.Call].
 func Command(c *wire.Call, valueBytesMax int) string {
 	if c.Command != "" {
 		return c.Command
 	}
 
-	line := action.FormatCall(c.Tool, c.Arguments, valueBytesMax)
+	line := format.Call(c.Tool, c.Arguments, valueBytesMax)
 	switch c.ArgumentsState {
 	case wire.ArgumentsErased, wire.ArgumentsExpired, wire.ArgumentsPrivate:
 		return line + " (arguments " + c.ArgumentsState + ")"

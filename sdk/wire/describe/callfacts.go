@@ -32,7 +32,13 @@ func Approval(c *wire.Call) string {
 }
 
 // Approver returns the approver who approved or rejected a call, or "" if there is none.
-func Approver(c *wire.Call) string { return cmp.Or(c.ApprovedBy, c.Approver) }
+func Approver(c *wire.Call) string {
+	last := cmp.Or(c.ApprovedBy, c.Approver)
+	if last == "" || c.RequestState == outcome.RequestRejected {
+		return last
+	}
+	return strings.Join(append(outcome.Signers(c.AlsoApprovedBy), last), " and ")
+}
 
 // Policy identifies the constitution that the region applied to a call, as in "version 2 (1a2b3c4d)". It returns "" if
 // the call is not in the ledger yet.
@@ -198,31 +204,37 @@ func formatCallTimes(c *wire.Call, zone *time.Location) string {
 }
 
 // approvalDetails describes the state of a call's approval and who gave it. It returns "" if there is nothing to say.
-func approvalDetails(c *wire.Call) string {
+func approvalDetails(call *wire.Call) string {
 	switch {
-	case c.Approve != "":
-		return "pending: `bizra approve " + c.Approve + "`"
-	case c.RequestState == outcome.RequestPending:
+	case len(call.AlsoApprovedBy) > 0 && call.RequestState != "" && call.RequestState != outcome.RequestApproved:
+		unsigned := *call
+		unsigned.AlsoApprovedBy = nil
+		return approvalDetails(&unsigned) + "; signed by " + strings.Join(outcome.Signers(call.AlsoApprovedBy), " and ")
+	case call.Approve != "":
+		return "pending: `bizra approve " + call.Approve + "`"
+	case call.RequestState == outcome.RequestPending:
 		return "pending, but the region has not confirmed the request: `bizra approve` lists it"
-	case c.RequestState != "":
-		return "request " + Approval(c)
-	case c.Verdict == outcome.Held && c.Result == wire.ResultRefused:
+	case call.RequestState != "":
+		return "request " + Approval(call)
+	case call.Verdict == outcome.Held && call.Result == wire.ResultRefused:
 		return "" // the result says that the user refused
-	case c.Verdict == outcome.Held && c.Entry == nil:
+	case call.Verdict == outcome.Held && call.Entry == nil:
 		return "left to the agent CLI's prompt, and the CLI has not reported that the call ran"
-	case c.Verdict == outcome.Held:
+	case call.Verdict == outcome.Held:
 		return "required, but the agent has not requested it"
-	case c.Approver == outcome.ApprovalPrompt:
+	case call.Approver == outcome.ApprovalPrompt:
 		return "not signed: left to the agent CLI's prompt, which the user or another hook can answer"
-	case c.Standing:
+	case call.Standing:
 		return fmt.Sprintf("standing, for this rule and project: signed by %s with key %s",
-			cmp.Or(c.ApprovedBy, "an approver"), c.Approver)
-	case c.Approver == outcome.ApprovalSigned:
+			cmp.Or(call.ApprovedBy, "an approver"), call.Approver)
+	case call.Approver == outcome.ApprovalSigned:
 		return "signed"
-	case c.ApprovedBy != "":
-		return "signed by " + c.ApprovedBy + " with key " + c.Approver
-	case c.Approver != "":
-		return "signed by " + c.Approver
+	case len(call.AlsoApprovedBy) > 0:
+		return "signed by " + Approver(call) + ", the last with key " + call.Approver
+	case call.ApprovedBy != "":
+		return "signed by " + call.ApprovedBy + " with key " + call.Approver
+	case call.Approver != "":
+		return "signed by " + call.Approver
 	}
 	return ""
 }

@@ -281,7 +281,8 @@ func ruleText(ruling *outcome.RuleDecision) string {
 }
 
 func approvalText(ruling *outcome.RuleDecision) string {
-	text := "approved by " + cmp.Or(ruling.ApprovedBy, ruling.Approver)
+	signers := append(outcome.Signers(ruling.Also), cmp.Or(ruling.ApprovedBy, ruling.Approver))
+	text := "approved by " + strings.Join(signers, " and ")
 	switch ruling.Approval {
 	case outcome.ApprovalPrompt:
 		text = "left to the agent CLI's prompt, as reported by an attended agent"

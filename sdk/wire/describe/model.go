@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -22,7 +21,7 @@ func ModelCommand(c *wire.Call) string {
 
 // quoteName quotes a name that the sender chose, if it could pass for a command.
 func quoteName(claimed string) string {
-	return action.Word(format.Truncate(claimed, action.ValueBytesMax))
+	return format.Word(format.Truncate(claimed, format.ValueBytesMax))
 }
 
 // Usage formats a response's token usage and cost, as in "1200 in, 900 cached, 35 out, $0.0041". The cost is omitted if

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -18,7 +18,7 @@ func RulesOf(c *wire.Call) string {
 	}
 	names = append(names, c.OtherRules...)
 	if c.ClaimedRule != "" {
-		names = append(names, action.Word(c.ClaimedRule)+" (claimed)")
+		names = append(names, format.Word(c.ClaimedRule)+" (claimed)")
 	}
 	for _, name := range c.AuditRules {
 		names = append(names, name+" (audit)")

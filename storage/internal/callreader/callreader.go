@@ -4,6 +4,8 @@ package callreader
 
 import (
 	"cmp"
+	"errors"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
@@ -11,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/calls"
 )
@@ -61,7 +64,26 @@ func (r *Reader) Next(recorded *entry.Entry) (*calls.Row, error) {
 	if row.Verdict == outcome.Held || row.Verdict == outcome.Denied {
 		row.Message = messageOf(new(r.view.ReceiptOf(recorded)), row)
 	}
+
+	row.AlsoApprovedBy = slices.Clone(row.AlsoApprovedBy) // the entry has the same list
+	for i := range row.AlsoApprovedBy {
+		if err := r.CompleteSignature(&row.AlsoApprovedBy[i]); err != nil {
+			return nil, err
+		}
+	}
 	return row, nil
+}
+
+// CompleteSignature adds what only a signature's own entry says, unless that is pruned.
+func (r *Reader) CompleteSignature(signature *outcome.Signature) error {
+	signed, err := r.view.Entry(signature.Grant)
+	if errors.Is(err, merkle.ErrPruned) {
+		return nil
+	}
+	if err == nil {
+		signature.Approver, signature.At = signed.Envelope.Sender.AgentID, outcome.Time(signed.ClockMillis())
+	}
+	return err
 }
 
 // MayChangeDocument reports whether another federation document may be active after an entry.

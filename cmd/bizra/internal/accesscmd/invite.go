@@ -195,6 +195,10 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		return err
 	}
 
+	if err := checkOwnerGiven(cmd, region, &invite); err != nil {
+		return err
+	}
+
 	_, err = operator.Invite(cmd.Context(), invite)
 	if _, waits := errors.AsType[*operate.MissingSignaturesError](err); waits {
 		// The next operator's command is made from the flags. That operator never sees the line.
@@ -221,6 +225,25 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		return nil
 	}
 	return opts.acceptArrivals(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
+}
+
+// checkOwnerGiven refuses to guess an approver's owner if a call can need several people. A second device with another
+// name would count as a second person.
+func checkOwnerGiven(cmd *cobra.Command, region *client.Client, invite *grant.Invite) error {
+	if invite.Role != grant.Approver || invite.Owner != "" {
+		return nil
+	}
+
+	policy, err := region.Policy(cmd.Context())
+	if err != nil {
+		return err
+	}
+	shared, own, err := operate.ParseLayers(policy)
+	if err == nil && (shared.Version2 || own.Version2) {
+		return usage.Errorf("--owner is required under a policy with version: 2: name the person, with the same name " +
+			"for each of their devices")
+	}
+	return err
 }
 
 // buildInvitation returns the invitation that the flags describe. If it rotates another, the owner and the teams

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -256,7 +257,34 @@ func showAgent(cmd *cobra.Command, region *client.Client, args []string) error {
 	if err != nil {
 		return err
 	}
-	return cli.ShowAdvice(cmd, agent, func(w io.Writer) { printAgent(w, agent) })
+
+	shown := struct {
+		*wire.AgentRecord
+		Limits []outcome.LimitUsage `json:"limits,omitempty"`
+	}{AgentRecord: agent}
+	if limits, err := region.AgentLimits(cmd.Context(), agent.AgentID); err == nil {
+		shown.Limits = limits.Limits
+	} else if !cli.WantsJSON(cmd) {
+		cli.Note(cmd, "The limits of the rules are not shown: %v", err)
+	}
+	return cli.ShowAdvice(cmd, shown, func(w io.Writer) { printAgent(w, agent, shown.Limits) })
+}
+
+// describeLimit returns a limit's line, such as "daily: 450 of 500 in amount per day, until 00:00".
+func describeLimit(limit *outcome.LimitUsage) string {
+	text := effect.FormatAmount(limit.Limit) + " calls"
+	if limit.Sum != "" {
+		text = effect.FormatAmount(limit.Limit) + " in " + limit.Sum
+	}
+	if limit.Used != nil {
+		text = effect.FormatAmount(*limit.Used) + " of " + text
+	} else {
+		text += " for each " + strings.ReplaceAll(limit.Each, ",", " and ")
+	}
+
+	shared := map[effect.Scope]string{effect.AcrossOwner: "its owner's agents", effect.AcrossAll: "the rule's agents"}
+	text += " per " + string(limit.Per) + strings.TrimSuffix(", shared by "+shared[limit.Across], ", shared by ")
+	return limit.Rule + ": " + text + ", until " + describe.Timestamp(limit.Resets.String())
 }
 
 func readAgent(cmd *cobra.Command, region *client.Client, name string) (*wire.AgentRecord, error) {
@@ -278,7 +306,7 @@ func readAgent(cmd *cobra.Command, region *client.Client, name string) (*wire.Ag
 	return region.Agent(cmd.Context(), replica.Agent)
 }
 
-func printAgent(w io.Writer, agent *wire.AgentRecord) {
+func printAgent(w io.Writer, agent *wire.AgentRecord, limits []outcome.LimitUsage) {
 	owner := "owned by " + agent.Owner
 	if agent.SelfRegistered {
 		owner = "self-registered, no owner"
@@ -315,6 +343,9 @@ func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	}
 	fmt.Fprintf(w, "quota\t%s this minute, %s today%s\n",
 		quotaText(agent.Quotas.Minute), quotaText(agent.Quotas.Day), shared)
+	for i := range limits {
+		fmt.Fprintf(w, "limit\t%s\n", describeLimit(&limits[i]))
+	}
 	if agent.Until != 0 {
 		fmt.Fprintf(w, "restricted\tuntil %s\n", describe.Timestamp(agent.Until.String()))
 	}

@@ -63,7 +63,7 @@ func WritePending(out io.Writer, call *operate.PendingCall) error {
 		if label == labelReport {
 			wrap = terminal.WrapProse
 		}
-		for _, line := range wrap(terminal.Escape(text), width) {
+		for _, line := range wrap(format.Escape(text), width) {
 			fmt.Fprintf(&page, "%-*s%s\n", labelWidth, label, line)
 			label = ""
 			lines++
@@ -132,6 +132,9 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 	if len(call.By) > 0 {
 		row("needs", call.Needs())
 	}
+	if len(call.Signed) > 0 {
+		row("signed", strings.Join(outcome.Signers(call.Signed), ", "))
+	}
 	if call.State != outcome.RequestPending {
 		row("state", strings.TrimSuffix(ApprovalState(call)+" by "+cmp.Or(call.ApprovedBy, call.Approver), " by "))
 	}
@@ -156,7 +159,7 @@ func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 // WriteStanding shows a standing approval to the person who is about to sign it.
 func WriteStanding(out io.Writer, project, rule, message string) {
 	fmt.Fprintf(out, "project  %s\nalways   EVERY call in this project will run without approval under rule %s\n",
-		terminal.Escape(format.Tilde(project)), terminal.Escape(strings.TrimSuffix(rule+": "+message, ": ")))
+		format.Escape(format.Tilde(project)), format.Escape(strings.TrimSuffix(rule+": "+message, ": ")))
 }
 
 // ApprovalState says in a few words what has been decided about a call that requires approval.
@@ -171,7 +174,7 @@ func ApprovalState(call *operate.PendingCall) string {
 		return "approved until " + until.Format("15:04")
 	case call.State != outcome.RequestPending:
 		return string(call.State)
-	case call.NeedsOtherKey:
+	case call.NeedsOtherKey, len(call.Signed) > 0:
 		return "waiting for " + call.Needs()
 	case call.Warning != "":
 		return "cannot be approved here"

@@ -14,7 +14,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
-	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -169,7 +168,7 @@ func NoteNoCalls(cmd *cobra.Command, from Source) error {
 
 	if rule, _ := cmd.Flags().GetString("rule"); rule != "" && !strings.Contains(rule, "/") {
 		text += " Rules outside the constitution are prefixed with their layer, as in region/" +
-			terminal.Escape(rule) + "."
+			format.Escape(rule) + "."
 	}
 	cli.Note(cmd, "%s", text)
 	return nil

@@ -184,7 +184,7 @@ func (p *Printer) addHeader(calls []wire.Call) {
 // NoteMissing says what the table does not show.
 func (p *Printer) NoteMissing(cmd *cobra.Command) {
 	details := func(id string) string {
-		return "`" + suggest.WithFlags(cmd, "bizra log show "+format.Shell(terminal.Escape(id))) + "`"
+		return "`" + suggest.WithFlags(cmd, "bizra log show "+format.Shell(format.Escape(id))) + "`"
 	}
 	if len(p.Table.Same) > 0 {
 		cli.Note(cmd, "In all rows: %s.", strings.Join(p.Table.Same, ", "))
@@ -222,7 +222,7 @@ func NotePartial(cmd *cobra.Command, selection *calllog.Selection) {
 	for i := range selection.PartialCalls {
 		call := &selection.PartialCalls[i]
 		cells := []string{call.ID, describe.CallTime(call), call.AgentID, call.Tool, call.PartialMatch}
-		cli.Note(cmd, "  %s", terminal.Escape(strings.Join(cells, "  ")))
+		cli.Note(cmd, "  %s", format.Escape(strings.Join(cells, "  ")))
 	}
 	if more := selection.Partial - int64(len(selection.PartialCalls)); more > 0 {
 		cli.Note(cmd, "  and %d more", more)
@@ -250,7 +250,7 @@ func WriteGaps(w io.Writer, machine *outcome.Numbering) {
 	for _, gap := range machine.Gaps {
 		since := describe.LogTime(gap.Since.String())
 		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n",
-			terminal.Escape(machine.AgentID), machine.Machine, describe.Gap(gap), since)
+			format.Escape(machine.AgentID), machine.Machine, describe.Gap(gap), since)
 	}
 }
 

@@ -125,6 +125,12 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 		return err
 	}
 
+	// No call has a copy of the key, and a voter that has lost it cannot count it.
+	if status, err := region.Status(cmd.Context()); err == nil && status.LimitKey != nil &&
+		slices.Contains(args, status.LimitKey.Digest) {
+		return opts.eraseLimitKey(cmd, region, erasure)
+	}
+
 	// An operator who may not read can still erase, unless the attachments themselves must be found.
 	copies, unsearched := opts.findCopies(cmd, region, &erasure)
 	if errors.Is(unsearched, operate.ErrSeveralAgents) {

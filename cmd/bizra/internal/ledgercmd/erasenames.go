@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
@@ -19,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -137,4 +139,17 @@ func agentsBehind(ctx context.Context, region *client.Client, name string, isID 
 		}
 	}
 	return ids
+}
+
+// eraseLimitKey ends the month's key of the limits, so that the leader starts another.
+func (opts *eraseOptions) eraseLimitKey(cmd *cobra.Command, region *client.Client, erasure operate.Erasure) error {
+	if len(erasure.Attachments) > 1 {
+		return usage.Errorf("nothing was erased, because one digest is the key of the limits: erase it by itself")
+	}
+
+	const preview = "This erases the key of the limits. The limits with `each` restart, so no call so far counts."
+	if agreed, err := cli.Preview(cmd, opts.yes, "Erase it?", preview); !agreed {
+		return err
+	}
+	return opts.SubmitAndShow(cmd, region, operate.Erase(erasure), "the limits restart with a new key")
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -58,7 +57,7 @@ func (all conversations) add(call *wire.Call) {
 	one.count++
 	one.calls.add(describe.Command(call, shownValueBytesMax))
 	if call.Context != "" {
-		one.contexts.add(action.FormatCall("context", call.Context, shownValueBytesMax))
+		one.contexts.add(format.Call("context", call.Context, shownValueBytesMax))
 	}
 }
 

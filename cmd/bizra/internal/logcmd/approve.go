@@ -265,6 +265,21 @@ func (opts *approveOptions) decideCall(
 	if call.Approved() && !opts.deny && !opts.end {
 		cli.Remark(cmd, "The call was already approved. Your approval replaces the earlier one.")
 	}
+
+	// Only the region knows whether this signature was the last that the call needs.
+	if len(call.Missing) > 0 && decision.Choice == operate.ApproveOnce {
+		now, err := approver.Find(ctx, call.ID)
+		if err != nil && len(call.Missing) > 1 {
+			return fmt.Errorf("the call is signed, but who else must sign is not known: %w", err)
+		}
+		if err == nil && len(now.Missing) > 0 {
+			result := map[string]any{
+				"id": call.ID, "call": call.Call, "decision": decision.Choice, "missing": now.Missing,
+			}
+			return cli.Showf(cmd, result, "signed: %s\nThe call still needs %s.\n",
+				terminal.Escape(call.Summary), terminal.Escape(now.Needs()))
+		}
+	}
 	return showDecided(cmd, call, decision)
 }
 

@@ -227,7 +227,8 @@ func (opts *marketLicensesOptions) print(w io.Writer, all *wire.Licenses) {
 		}
 
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n",
-			l.Number, l.Resource, l.Quantity, credits(l.Price), market.FormatRounded(l.Price/l.Quantity), l.Owner, expires)
+			l.Number, l.Resource, l.Quantity, credits(l.Price), market.FormatRounded(l.Price/l.Quantity),
+			l.Owner, expires)
 	}
 }
 

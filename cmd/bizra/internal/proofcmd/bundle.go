@@ -25,7 +25,6 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -206,7 +205,7 @@ func (opts *bundleOptions) noteStoppedCall(cmd *cobra.Command) {
 func (opts *bundleOptions) noteSessionStep(cmd *cobra.Command, bundle *certificate.Bundle, recorded *entry.Entry) {
 	step := "the session's last step, which is not a call"
 	if recorded.Outcome.Fate != nil {
-		step = "the session's last allowed call (" + action.Word(recorded.Tool()) + ")"
+		step = "the session's last allowed call (" + format.Word(recorded.Tool()) + ")"
 	}
 	cli.Remark(cmd, "exporting entry %d, %s", recorded.Index, step)
 

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -151,7 +152,7 @@ func callText(proof *client.Proof) string {
 	} else if input.Kind() != pci.NullKind && !attachment.IsPrivate(input) && attachment.DigestsIn(input) == nil {
 		arguments = input.Canonical()
 	}
-	return action.FormatCall(data.At("tool").String(), arguments, subjectBytesMax)
+	return format.Call(data.At("tool").String(), arguments, subjectBytesMax)
 }
 
 // describeProof says what a proof is about.

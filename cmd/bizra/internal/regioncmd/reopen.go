@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
@@ -77,6 +78,11 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	cli.Note(cmd, reopenChecklist, status.Region)
+	if key := status.LimitKey; key != nil && key.Lost {
+		cli.Note(cmd, "The key of the limits is lost, so every call exceeds the limits with `each`: %s.",
+			outcome.RestartLimitsAdvice(key.Digest))
+	}
+
 	unattended := usage.Errorf("nothing changed: confirm with --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, "Have you reapplied all of these changes?", unattended); !agreed {
 		return cli.DeclinedError(cmd, err)

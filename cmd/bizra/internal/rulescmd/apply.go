@@ -152,6 +152,7 @@ func (opts *constitutionApplyOptions) newRuleChange(
 	agents, err := lint.Agents(cmd.Context(), change.region)
 	if err == nil {
 		file.CheckNames(agents)
+		rulefile.NoteApprovers(cmd, change.active.With(file).Rules, agents)
 	}
 	rulefile.NoteWarnings(cmd, path, file)
 
@@ -219,6 +220,11 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 	}
 
 	chosen := &next.Constitution
+	rulefile.NoteRestarts(cmd, was.Rules, chosen.Rules)
+	if chosen.Version2 && !was.Version2 {
+		cli.Note(cmd, upgradeGuardsFirst)
+	}
+
 	lost := rulefile.NoteChanges(cmd, change.path, &was, chosen)
 	if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, change.path, lost); !agreed {
 		return cli.DeclinedError(cmd, err)
@@ -238,6 +244,8 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 	return err
 }
 
+const upgradeGuardsFirst = "Upgrade every guard first: that of 0.1.0 denies all calls under a policy with version: 2."
+
 func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, change *ruleChange) error {
 	layer := change.file.Layer
 	replacement, err := operate.ReplaceRegionRules(change.active.Response, layer)
@@ -247,6 +255,12 @@ func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, cha
 	if layer.Digest() == change.active.Region.Digest() {
 		cli.Note(cmd, "%s is already active", change.path)
 		return nil
+	}
+	if layer.Version2 && !change.active.Region.Version2 && !change.document.Constitution.Version2 {
+		if err := operate.CheckVersion2(cmd.Context(), change.region); err != nil {
+			return err
+		}
+		cli.Note(cmd, upgradeGuardsFirst)
 	}
 	if agreed, err := opts.confirmReplace(cmd, change.path, change.active.Region, layer); !agreed {
 		return cli.DeclinedError(cmd, err)
@@ -276,6 +290,7 @@ func (opts *constitutionApplyOptions) confirmReplace(
 	}
 
 	cmd.PrintErr(lines)
+	rulefile.NoteRestarts(cmd, was.Rules, next.Rules)
 	return rulefile.ConfirmLoss(cmd, opts.yes, path, rulefile.NoteLost(cmd, path, was.Rules, next.Rules))
 }
 

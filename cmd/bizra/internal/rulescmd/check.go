@@ -205,7 +205,8 @@ type checkResult struct {
 	Effects    []effect.Effect `json:"effects"`
 	Layer      effect.Layer    `json:"layer,omitempty"`
 	Agent      *effect.Who     `json:"agent,omitempty"`  // only if the rules depend on it
-	By         []string        `json:"by,omitempty"`     // an approver must be all of these
+	By         []string        `json:"by,omitempty"`     // an approver must be all of these, unless there are Seats
+	Seats      []string        `json:"seats,omitempty"`  // if several people must sign, what each must be
 	Limits     []string        `json:"limits,omitempty"` // rules toward whose limits the call counts
 	AuditRules []string        `json:"audit_rules,omitempty"`
 }
@@ -229,6 +230,11 @@ func newCheckResult(ruled *policy.Ruling) *checkResult {
 	for _, rule := range ruled.ApprovalRules {
 		if rule.By != "" && ruled.Verdict == effect.Ask && !slices.Contains(result.By, rule.By) {
 			result.By = append(result.By, rule.By)
+		}
+	}
+	if seats := effect.Seats(ruled.ApprovalRules); len(seats) > 1 && ruled.Verdict == effect.Ask {
+		for _, seat := range seats {
+			result.Seats = append(result.Seats, strings.Join(seat, " and "))
 		}
 	}
 	for _, rule := range ruled.Counted {
@@ -258,7 +264,11 @@ func (r *checkResult) writeTo(w io.Writer) {
 	}
 
 	line("layer", string(r.Layer))
-	line("approver", strings.Join(r.By, " and "))
+	if len(r.Seats) > 0 {
+		line("approvers", fmt.Sprintf("%d people: %s", len(r.Seats), strings.Join(r.Seats, ", ")))
+	} else {
+		line("approver", strings.Join(r.By, " and "))
+	}
 	if who := r.Agent; who != nil {
 		line("agent", fmt.Sprintf("%s; owner: %s; teams: %s", cmp.Or(who.Name, who.Agent, "unnamed"),
 			cmp.Or(who.Owner, "none"), cmp.Or(strings.Join(who.Teams, ", "), "none")))

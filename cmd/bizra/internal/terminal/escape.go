@@ -7,24 +7,36 @@ package terminal
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
-
-	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/protocol/action"
 )
 
 // Escape makes text safe to print on one line of a terminal. It escapes characters that a terminal does not show,
 // or that change how it shows others. A free text of an agent must pass through it, so that it cannot imitate a line or
 // a column.
 func Escape(text string) string {
-	return format.Reveal(text, func(r rune) string { return strings.Trim(strconv.QuoteRuneToASCII(r), "'") })
+	var b strings.Builder
+	for _, r := range text {
+		if unicode.IsPrint(r) {
+			b.WriteRune(r)
+			continue
+		}
+		b.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+	}
+	return b.String()
 }
+
+// harmless has the unprintable characters that a screen lets pass: line breaks, tabs, and those of ordinary text in
+// other scripts, which are the joiners and the ideographic space.
+const harmless = "\n\t\u200c\u200d\u3000"
 
 // NewJSONEncoder returns an encoder for output that a user may read in a terminal. It does not escape <, > and &,
 // because commands often have them.
@@ -50,21 +62,21 @@ func (s *screen) Write(p []byte) (int, error) {
 	defer s.mu.Unlock()
 
 	text := slices.Concat(s.rest, p)
-	end := len(text)
-	for start := max(end-utf8.UTFMax+1, 0); start < end; start++ {
-		if !utf8.FullRune(text[start:]) {
-			end = start
+	safe := make([]byte, 0, len(text))
+	for utf8.FullRune(text) {
+		r, size := utf8.DecodeRune(text)
+		text = text[size:]
+		if unicode.IsPrint(r) || strings.ContainsRune(harmless, r) {
+			safe = utf8.AppendRune(safe, r)
+			continue
+		}
+		for _, unit := range utf16.Encode([]rune{r}) {
+			safe = fmt.Appendf(safe, `\u%04x`, unit)
 		}
 	}
-	s.rest = text[end:]
 
-	safe := format.Reveal(string(text[:end]), func(r rune) string {
-		if r == '\n' || r == '\t' || r == utf8.RuneError {
-			return string(r)
-		}
-		return action.EscapeInJSON(r)
-	})
-	if _, err := io.WriteString(s.to, safe); err != nil {
+	s.rest = text
+	if _, err := s.to.Write(safe); err != nil {
 		return 0, err
 	}
 	return len(p), nil

@@ -42,6 +42,7 @@ class Approval:
     index: int | None = None  # of the approval.grant entry
     bound: bool = False  # the approver signed the digest of this call's input, so no other arguments could run
     request: str | None = None  # the text whose digest the approver signed as the call's id
+    also: tuple[str, ...] = ()  # who signed before, by the region's record, if several had to
 
 
 def _at(value: Any, *names: str) -> Any:
@@ -221,4 +222,5 @@ def proven_approval(entry: Object, attachments: list[Object], grant: Object | No
         request = None
 
     key = grant["envelope"]["sender"]["public_key"]
-    return Approval(ruling["approval"], ruling["approver"], ruling.get("approved_by"), key, grant["index"], bound, request)
+    also = tuple(other["approved_by"] for other in ruling.get("also", ()))
+    return Approval(ruling["approval"], ruling["approver"], ruling.get("approved_by"), key, grant["index"], bound, request, also)

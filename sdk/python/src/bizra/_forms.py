@@ -151,7 +151,16 @@ PROOF_OUTCOME = Open(
         "added?": Many(Open(_EFFECT), 33, 1),
         "agent": OrNull(Open({"name?": text(256)})),
         "fate": OrNull(is_object),
-        "ruling": OrNull(Open({"approval": text(16), "approver approved_by?": text(256), "grant?": INT})),
+        "ruling": OrNull(
+            Open(
+                {
+                    "approval": text(16),
+                    "approver approved_by?": text(256),
+                    "grant?": INT,
+                    "also?": Many(Open({"approved_by": text(256), "grant": INT}), 7),
+                }
+            )
+        ),
     }
 )
 ENTRY = Open(

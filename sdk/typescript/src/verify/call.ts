@@ -38,6 +38,8 @@ export interface Approval {
   bound?: boolean;
   /** The text whose digest the approver signed as the call's id. */
   request?: string;
+  /** Who signed before, by the region's record, if several had to. */
+  also?: string[];
 }
 
 /** A sender signs this in place of an input that it keeps. */
@@ -190,5 +192,6 @@ export function provenApproval(entry: Entry, attachments: Text[], grant: Entry |
   return {
     kind: isStanding(grant) ? "standing" : "signed", approver: ruling.approver, person: ruling.approved_by,
     key: grant.proof?.sender.public_key, index: Number(grant.index), bound, request: unchecked ? undefined : request,
+    ...ruling.also?.length ? { also: ruling.also.map((other) => other.approved_by) } : {},
   };
 }

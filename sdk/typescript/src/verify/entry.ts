@@ -28,7 +28,8 @@ const outcomeMembers = open({
   code: int(0n, 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
   verdict: optional(oneOf("allowed", "held", "denied", "recorded")), added: optional(list(effect, 33, 1)),
   agent: nullable(open({ name: optional(text(256)) })), fate: nullable(anyObject),
-  ruling: nullable(open({ approval: text(16), approver: text(256), approved_by: optional(text(256)), grant: optional(int()) })),
+  ruling: nullable(open({ approval: text(16), approver: text(256), approved_by: optional(text(256)), grant: optional(int()),
+    also: optional(list(open({ approved_by: text(256), grant: int() }), 7)) })),
 });
 
 const proofOutcome = where(outcomeMembers, "consistent in its verdict and its code",

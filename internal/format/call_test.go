@@ -1,16 +1,16 @@
-package action_test
+package format_test
 
 import (
 	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 )
 
-func TestFormatCall_ValuesCannotSpoofOrHideOthers(t *testing.T) {
-	long := strings.Repeat("x", action.ValueBytesMax+1)
+func TestCall_ValuesCannotSpoofOrHideOthers(t *testing.T) {
+	long := strings.Repeat("x", format.ValueBytesMax+1)
 	shortened := strconv.Quote(long[1:] + "…")
 	for input, want := range map[string]string{
 		`{"order":"A-1042","amount":900}`: "Bash amount=900 order=A-1042",
@@ -27,7 +27,7 @@ func TestFormatCall_ValuesCannotSpoofOrHideOthers(t *testing.T) {
 		`"ls -l"`:                         `Bash "ls -l"`,
 		"x\nsigned  by all":               `Bash "x\nsigned  by all"`,
 	} {
-		if got := action.FormatCall("Bash", input, action.ValueBytesMax); got != want {
+		if got := format.Call("Bash", input, format.ValueBytesMax); got != want {
 			t.Errorf("the input %q is shown as %s, want %s", input, got, want)
 		}
 	}
@@ -37,8 +37,8 @@ func FuzzFormatCall(f *testing.F) {
 	f.Add("refund", `{"amount":900,"note":"x amount=1"}`)
 	f.Add("a b", `{"amount":9…`)
 	f.Fuzz(func(t *testing.T, tool, arguments string) {
-		got := action.FormatCall(tool, arguments, 0)
-		if !strings.HasPrefix(got, action.Word(tool)) || strings.ContainsAny(got, "\n\r") {
+		got := format.Call(tool, arguments, 0)
+		if !strings.HasPrefix(got, format.Word(tool)) || strings.ContainsAny(got, "\n\r") {
 			t.Errorf("%q with %q is shown as %q, want one line that begins with the tool", tool, arguments, got)
 		}
 	})
@@ -51,16 +51,16 @@ func TestCommandOf_HidesNoToolOrArgument(t *testing.T) {
 		{"refund", `{"command":"ls"}`, ""},
 	} {
 		input, err := pci.Parse([]byte(test.input), pci.Limits{})
-		if got := action.CommandOf(test.tool, input); err != nil || got != test.want {
+		if got := format.CommandOf(test.tool, input); err != nil || got != test.want {
 			t.Errorf("%s %s has the command %q (%v), want %q", test.tool, test.input, got, err, test.want)
 		}
 	}
 }
 
-func TestFormatCall_ShowsNestedAmountFirst(t *testing.T) {
+func TestCall_ShowsNestedAmountFirst(t *testing.T) {
 	const params = `{"charge":"ch_3MtwBwLkdIwHu7ix28a3tqPa","total_amount":9000000}`
 	want := "refund params.total_amount=9000000 params=" + params
-	if got := action.FormatCall("refund", `{"params":`+params+`}`, action.ValueBytesMax); got != want {
+	if got := format.Call("refund", `{"params":`+params+`}`, format.ValueBytesMax); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

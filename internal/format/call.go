@@ -1,4 +1,4 @@
-package action
+package format
 
 import (
 	"encoding/json"
@@ -10,33 +10,31 @@ import (
 	"strings"
 	"unicode/utf16"
 
-	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 )
 
-// ValueBytesMax is the usual length limit for each name and value in the output of [FormatCall].
+// ValueBytesMax is the usual length limit for each name and value in the output of [Call].
 const ValueBytesMax = 200
 
-// plainWord matches a name or value that needs no quotes, because it can be mistaken neither for several arguments nor
-// for a number.
-var plainWord = regexp.MustCompile(`^[A-Za-z_/][A-Za-z0-9_./:@+-]*$`)
+// plainArgument matches a name or value that needs no quotes, because it can be mistaken neither for several arguments
+// nor for a number.
+var plainArgument = regexp.MustCompile(`^[A-Za-z_/][A-Za-z0-9_./:@+-]*$`)
 
 // Word returns text unchanged if it is a single plain word, and quoted otherwise. It also quotes true, false and null,
 // so that a string cannot pass for a JSON literal.
 func Word(text string) string {
-	if plainWord.MatchString(text) && text != "true" && text != "false" && text != "null" {
+	if plainArgument.MatchString(text) && text != "true" && text != "false" && text != "null" {
 		return text
 	}
 	return quote(text)
 }
 
-var quoteEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
-
-// quote is [strconv.Quote], but escapes the characters that [format.Reveal] marks.
-func quote(text string) string {
-	escape := func(r rune) string { return strings.Trim(strconv.QuoteRuneToASCII(r), "'") }
-	return `"` + format.Reveal(quoteEscaper.Replace(text), escape) + `"`
+func escapeQuotes(text string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(text, `\`, `\\`), `"`, `\"`)
 }
+
+// quote is [strconv.Quote], but escapes the characters that [Reveal] marks.
+func quote(text string) string { return `"` + Escape(escapeQuotes(text)) + `"` }
 
 // requoteJSON returns a JSON string in which only those characters are escaped.
 func requoteJSON(token string) string {
@@ -44,11 +42,11 @@ func requoteJSON(token string) string {
 	if !strings.Contains(token, `\u`) || json.Unmarshal([]byte(token), &text) != nil {
 		return token
 	}
-	return `"` + format.Reveal(quoteEscaper.Replace(text), EscapeInJSON) + `"`
+	return `"` + Reveal(escapeQuotes(text), escapeInJSON) + `"`
 }
 
-// EscapeInJSON returns the escape of a character in a JSON string.
-func EscapeInJSON(r rune) (escaped string) {
+// escapeInJSON returns the escape of a character in a JSON string.
+func escapeInJSON(r rune) (escaped string) {
 	if r == '\n' {
 		return `\n`
 	}
@@ -122,12 +120,12 @@ func PlainJSON(value pci.Value) string {
 	})
 }
 
-// FormatCall formats a tool and its input on one line, as in `refund amount=900 note="a gift"` or `Bash "make test"`.
+// Call formats a tool and its input on one line, as in `refund amount=900 note="a gift"` or `Bash "make test"`.
 // Every reader of the ledger displays arguments with it. The input is usually JSON, and may be "".
 //
 // Each name and value is truncated to valueBytesMax separately, so that a long one cannot hide the others. 0 means no
 // limit.
-func FormatCall(tool, input string, valueBytesMax int) string {
+func Call(tool, input string, valueBytesMax int) string {
 	truncate := func(text string) string {
 		if valueBytesMax == 0 || len(text) <= valueBytesMax {
 			return text
