@@ -44,6 +44,7 @@ const ofOtherActions = `SUCCESS REJECT_QUORUM_FAILED REJECT_ADL_GINI_EXCEEDED RE
 	anchor-not-newer anchor-not-extending
 	approval-until-out-of-range approval-rule-unknown approval-limit-reached no-approver approves-itself
 	approves-another-owner approver-not-demanded approval-not-once request-unknown request-differs
+	approver-not-needed approvers-too-many
 	heads-differ-in-state head-not-a-tip state-hash-not-a-head ancestor-not-found`
 
 // refusalOutcome is what becomes of a record.

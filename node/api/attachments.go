@@ -121,9 +121,10 @@ func (s *Server) listAttachments(r *http.Request, a args) (*reply, error) {
 		for i := range records {
 			r := &records[i]
 			page.Attachments = append(page.Attachments, wire.EntryAttachment{
-				Index: r.Entry,
-				Salt:  hex.EncodeToString(r.Attachment.Salt[:]),
-				Text:  r.Attachment.Text,
+				Index:   r.Entry,
+				Salt:    hex.EncodeToString(r.Attachment.Salt[:]),
+				Text:    r.Attachment.Text,
+				Expired: r.IsExpiryMarker(),
 			})
 		}
 

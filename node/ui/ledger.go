@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
@@ -94,18 +95,35 @@ func choicesOf(all string, counts map[string]int64) []choice {
 	return list
 }
 
+// countExactly returns the counts of the filter's period. The node counts whole slots, so it returns nil if a slot that
+// the period cuts has a proof.
+func (h *Handler) countExactly(req *request, filters *filter) (*wire.GateCounts, error) {
+	since, until := filters.period(req.now)
+	for _, edge := range []time.Time{since, filters.query.Until} {
+		if start := edge.Truncate(slotOfBar); !start.Equal(edge) {
+			cut, err := h.cfg.Region.GateCounts(req.Context(), start, edge, slotOfBar)
+			if err != nil || len(cut.Counts) > 0 {
+				return nil, err
+			}
+		}
+	}
+	return h.cfg.Region.GateCounts(req.Context(), since, until, stepOf(until.Sub(since)))
+}
+
 // countProofs adds the numbers of the headline and of the gates.
 func (h *Handler) countProofs(req *request, filters *filter, page *callsPage) error {
-	// The node counts whole slots, so a number would not be the length of its list.
-	since, until := filters.period(req.now)
-	if !since.Truncate(slotOfBar).Equal(since) || !filters.query.Until.Truncate(slotOfBar).Equal(filters.query.Until) {
-		page.Say = &summary{Lead: "Showing the ledger of region " + req.state.Region + "."}
-		return nil
+	period := periodOf(filters.values.Get("since"))
+	if text := filters.values.Get("until"); text != "" {
+		period += " until " + text
 	}
 
-	counts, err := h.cfg.Region.GateCounts(req.Context(), since, until, stepOf(until.Sub(since)))
+	counts, err := h.countExactly(req, filters)
 	if err != nil {
 		return err
+	}
+	if counts == nil {
+		page.Say = &summary{Lead: "Showing the proofs that region " + req.state.Region + " recorded " + period + "."}
+		return nil
 	}
 
 	var proofs int64
@@ -126,10 +144,8 @@ func (h *Handler) countProofs(req *request, filters *filter, page *callsPage) er
 	}
 
 	only := filter{values: url.Values{"since": {cmp.Or(filters.values.Get("since"), "today")}}}
-	period := periodOf(filters.values.Get("since"))
 	if text := filters.values.Get("until"); text != "" {
 		only.values.Set("until", text)
-		period += " until " + text
 	}
 
 	// The gates of a tool call are always listed, and the others only if they have denied something.

@@ -122,6 +122,9 @@ type EntryAttachment struct {
 	Index int64  `json:"index"` // index of the entry
 	Salt  string `json:"salt" jsonschema:"pattern=^[0-9a-f]{64}$"`
 	Text  string `json:"text"`
+
+	// Expired reports that the text only stands for attachments that have expired, and that no archive has.
+	Expired bool `json:"expired,omitempty"`
 }
 
 // CountedDigestsMax is the maximum number of SHA-256 digests in one [AttachmentCount] request.

@@ -529,7 +529,7 @@ func (r *run) appendAttachment(block []byte, listed *wire.EntryAttachment) (_ []
 	}
 
 	// The node's archive should have had the text, so only a repair may accept that it is missing.
-	if attached.IsLossMarker() && r.hasArchive && listed.Index >= r.first {
+	if listed.Expired && r.hasArchive {
 		r.unarchived = append(r.unarchived, listed.Index)
 		return block, nil
 	}

@@ -260,7 +260,7 @@ func TestApprove_InBrowser(t *testing.T) {
 	for path, want := range map[string]string{
 		"/calls":               reset,
 		"/calls/" + id:         "<dt>Approval</dt><dd>signed by",
-		"/calls/" + pending.ID: `href="/approvals#` + pending.Approve + `"`,
+		"/calls/" + pending.ID: `href="/approvals/` + pending.Approve + `"`,
 		"/models":              "connection refused",
 	} {
 		if status, text := b.read(b.Get(b.pages + path)); status != http.StatusOK || !strings.Contains(text, want) {

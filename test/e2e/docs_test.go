@@ -138,7 +138,7 @@ func TestConstitutionDocument(t *testing.T) {
 	for _, part := range strings.Split(text, "\n```yaml\n")[1:] {
 		examples++
 		example, _, _ := strings.Cut(part, "\n```")
-		if _, err := constitution.Parse([]byte("version: 1\nextends: default\n" + example)); err != nil {
+		if _, err := constitution.Parse([]byte("version: 2\nextends: default\n" + example)); err != nil {
 			t.Errorf("%v, in the example\n%s", err, example)
 		}
 	}

@@ -17,7 +17,7 @@ if (+root.dataset.offset !== offset) {
 let paused = false
 // New rows must not move the text that the user is reading.
 const reads = log => paused || scrollY > 300 || log.contains(document.activeElement) || !getSelection().isCollapsed
-const isBegun = part => !!$('.step, [data-keep]', part) || $$('input:not([type=hidden]), textarea', part).some(field => field.value !== field.defaultValue)
+const isBegun = part => !!$('.step', part) || $$('input:not([type=hidden]), textarea', part).some(field => field.value !== field.defaultValue)
 const busy = part => part.id === 'log' ? reads(part) : isBegun(part) || part.contains(document.activeElement) && document.activeElement.matches('input, textarea, .facet summary, details:not([id]) > summary, .menu a')
 // Two cards can link to the same page. The focus must not move from one to the other.
 const isSameLink = (a, b) => a.href === b.href && a.closest('[id]').id === b.closest('[id]').id
@@ -82,6 +82,7 @@ function hangUp() {
 
 function listen() {
   hangUp()
+  if ($('[data-posted]')) return                         // the address of a failed POST has no page
   if (document.hidden || !$('#nav')) return              // browsers limit the connections to a host
   const watch = () => {
     clearTimeout(timer)

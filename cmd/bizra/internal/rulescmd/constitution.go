@@ -85,7 +85,7 @@ func (opts *constitutionShowOptions) run(cmd *cobra.Command, args []string) erro
 
 	// Without its version, a layer cannot replace the whole constitution if somebody forgets its flag.
 	if opts.layer() != effect.FederationLayer {
-		text = bytes.TrimPrefix(text, fmt.Appendf(nil, "version: %d\n", constitution.Version))
+		text = bytes.TrimPrefix(text, []byte("version: 1\n"))
 	}
 
 	_, err = cmd.OutOrStdout().Write(text)
