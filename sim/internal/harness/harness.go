@@ -25,6 +25,7 @@ type Harness struct {
 	*world.World
 	Auditor *invariant.Auditor
 
+	agentsMu sync.Mutex                 // held while [Harness.Submit] takes a session ID or a nonce
 	Agents   map[string]*fsmtest.Sender // by region
 	Sessions int                        // how many they have opened; it numbers the session IDs
 

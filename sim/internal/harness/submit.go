@@ -73,8 +73,12 @@ func (h *Harness) grantBatch(ctx context.Context, region string, replicas []*wor
 // Submit opens a session by submitting a proof to a node, which must accept it. The auditor then checks that the proof
 // is never lost.
 func (h *Harness) Submit(ctx context.Context, n *world.Node) (fsm.Receipt, error) {
+	h.agentsMu.Lock()
 	h.Sessions++
-	o, err := h.OpenSession(ctx, n, fmt.Sprintf("s%d", h.Sessions))
+	session := fmt.Sprintf("s%d", h.Sessions)
+	h.agentsMu.Unlock()
+
+	o, err := h.OpenSession(ctx, n, session)
 	if err = world.Refusal(o, err); err != nil {
 		return o.Receipt, fmt.Errorf("submit at %s: %w", n.Name(), err)
 	}
@@ -150,6 +154,9 @@ func (h *Harness) WallMillis() int64 {
 
 // SignSessionOpen returns a signed proof that opens a session.
 func (h *Harness) SignSessionOpen(region, session string, change ...func(*pci.Draft)) []byte {
+	h.agentsMu.Lock()
+	defer h.agentsMu.Unlock()
+
 	agent := h.Agent(region)
 	agent.NowMillis = h.WallMillis()
 	data := map[string]any{"region": region, "session": session}
