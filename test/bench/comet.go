@@ -25,10 +25,7 @@ import (
 	"github.com/cometbft/cometbft/types"
 )
 
-const (
-	validatorsCount = 4    // the smallest chain that tolerates a lying validator
-	valueBytes      = 1400 // with key and signature, about as long as an envelope
-)
+const valueBytes = 1400 // with key and signature, about as long as an envelope
 
 // cometCommand is this program's first argument if it runs as a validator of CometBFT.
 const cometCommand = "cometbft"
@@ -157,6 +154,7 @@ func startChain(ctx context.Context, dir string, work load, fullNodes int) (_ *c
 		}
 	}()
 
+	validatorsCount := work.Setup.regions()
 	count := validatorsCount * (1 + fullNodes)
 	addresses, err := freeAddresses(2 * count)
 	if err != nil {
@@ -165,7 +163,7 @@ func startChain(ctx context.Context, dir string, work load, fullNodes int) (_ *c
 
 	forPeers := addresses[:count]
 	forClients := addresses[count:]
-	homes, ids, err := foundChain(dir, forPeers)
+	homes, ids, err := foundChain(dir, forPeers, validatorsCount)
 	if err != nil {
 		return nil, err
 	}
@@ -210,7 +208,7 @@ func startChain(ctx context.Context, dir string, work load, fullNodes int) (_ *c
 }
 
 // foundChain creates the servers' homes, each with its keys, and all with the same initial state.
-func foundChain(dir string, addresses []string) (homes, ids []string, err error) {
+func foundChain(dir string, addresses []string, validatorsCount int) (homes, ids []string, err error) {
 	genesis := types.GenesisDoc{
 		ChainID:         "bench",
 		GenesisTime:     time.Now(),
@@ -345,7 +343,7 @@ func (c *comet) ask(ctx context.Context, work load, _ int) (_ ask, err error) {
 			txs[i] = types.Tx(tx)
 		}
 
-		return send(ctx, c.clients[client%validatorsCount], txs)
+		return send(ctx, c.clients[client%work.Setup.regions()], txs)
 	}, nil
 }
 

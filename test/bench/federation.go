@@ -35,10 +35,7 @@ type receipt struct {
 
 // startFederation creates a federation in a directory, starts its voters and waits until they can serve.
 func startFederation(ctx context.Context, opts options, kind setup, dir string) (_ *federation, err error) {
-	names := []string{"a"}
-	if kind == setupFederation || kind.measuresFinality() {
-		names = []string{"a", "b", "c", "d"}
-	}
+	names := strings.Split("abcdefghij", "")[:kind.regions()]
 
 	create := exec.CommandContext(ctx, opts.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
 		"--region-names", strings.Join(names, ","), "--voters", fmt.Sprint(kind.voters()), "--out", dir)
@@ -96,6 +93,10 @@ func (f *federation) ask(ctx context.Context, work load, _ int) (_ ask, err erro
 		}
 	}
 
+	if work.usesRecorder() {
+		return f.askWithRecorders(ctx, work)
+	}
+
 	callers := make([]caller, work.Clients)
 	for c := range callers {
 		// The numbers continue across rounds, because one agent for all rounds would use up its quota for a minute.
@@ -113,13 +114,9 @@ func (f *federation) ask(ctx context.Context, work load, _ int) (_ ask, err erro
 	}
 
 	f.receipts = make([]receipt, work.Requests)
-	sent := make([]int, work.Clients)
 	return func(ctx context.Context, c, n int) error {
-		first := sent[c] % work.turns() * work.sessions()
-		sent[c]++
-
 		sdk := f.sdks[c%len(f.sdks)]
-		last, attested, err := callers[c][first:first+work.sessions()].step(ctx, sdk, work)
+		last, attested, err := callers[c].step(ctx, sdk, work)
 		if err == nil && work.AwaitsFinality && !attested {
 			_, err = sdk.Await(ctx, fmt.Sprint(last), outcome.FinalityAttested)
 		}
@@ -132,6 +129,49 @@ func (f *federation) ask(ctx context.Context, work load, _ int) (_ ask, err erro
 		f.receipts[n] = receipt{region: home, lastEntry: last, at: time.Now()}
 		return nil
 	}, nil
+}
+
+// askWithRecorders is [federation.ask] for clients that use [client.Recorder.Do].
+func (f *federation) askWithRecorders(ctx context.Context, work load) (ask, error) {
+	if err := f.connect(ctx, work); err != nil {
+		return nil, err
+	}
+
+	// A first call reports no result, so it is cheaper. These must not all be first calls.
+	talkers := make([]talker, work.Clients*work.turns())
+	opening := load{Name: "opening", Clients: min(len(talkers), clientsMax), Requests: len(talkers)}
+	_, err := run(ctx, opening, func(ctx context.Context, _, n int) (err error) {
+		c := n % work.Clients
+		t := &talkers[n]
+		*t = talker{region: f.regionOf(work, c), sdk: f.sdks[c%len(f.sdks)], calls: f.calls}
+		t.name = fmt.Sprint(f.asked + n)
+		if err = t.begin(ctx); err == nil {
+			_, err = t.call(ctx)
+		}
+		return err
+	})
+	f.asked += len(talkers)
+	if err != nil {
+		return nil, err
+	}
+
+	f.receipts = make([]receipt, work.Requests)
+	sent := make([]int, work.Clients)
+	return func(ctx context.Context, c, n int) error {
+		t := &talkers[sent[c]%work.turns()*work.Clients+c]
+		sent[c]++
+
+		got, err := t.call(ctx)
+		if err == nil && work.AwaitsFinality && got.Finality != outcome.FinalityAttested {
+			_, err = t.sdk.Await(ctx, got.Digest, outcome.FinalityAttested)
+		}
+		if err != nil {
+			return err
+		}
+
+		f.receipts[n] = receipt{region: t.region, lastEntry: *got.Index, at: time.Now()}
+		return t.moveOn(ctx)
+	}, f.settle(ctx)
 }
 
 // regionsWithClients returns the regions that receive a load.

@@ -42,20 +42,34 @@ const (
 	setupFollower   setup = "follower"   // clients of a follower, over TLS
 	setupFederation setup = "federation" // four regions with free text in the envelope, for --overload
 
-	// Four regions of one or three voters. Their leaders work as in setupDefaults.
-	setupFinality1 setup = "4x1"
-	setupFinality3 setup = "4x3"
+	// Four or ten regions, of one or three voters. Their leaders work as in setupDefaults.
+	setupFinality1  setup = "4x1"
+	setupFinality3  setup = "4x3"
+	setupFinality10 setup = "10x1"
 )
 
 // measuresFinality reports whether rates and latencies end at the certificate or block.
-func (s setup) measuresFinality() bool { return s == setupFinality1 || s == setupFinality3 }
+func (s setup) measuresFinality() bool { return slices.Contains(finalitySetups(), s) }
+
+func finalitySetups() []setup { return []setup{setupFinality1, setupFinality3, setupFinality10} }
+
+// regions returns the number of regions, and of CometBFT's validators. Four tolerate one that lies.
+func (s setup) regions() int {
+	switch {
+	case s == setupFinality10:
+		return 10
+	case s == setupFederation, s.measuresFinality():
+		return 4
+	}
+	return 1
+}
 
 // hasDefaults reports whether proofs have attachments, and the leader keeps its call index.
 func (s setup) hasDefaults() bool { return s == setupDefaults || s.measuresFinality() }
 
 // voters returns the number of voters in each region.
 func (s setup) voters() int {
-	if s == setupFinality1 {
+	if s == setupFinality1 || s == setupFinality10 {
 		return 1
 	}
 	return votersCount
@@ -69,17 +83,18 @@ func (l load) sdks() int {
 	if l.OwnSDKs {
 		return l.Clients
 	}
-	return min(l.Clients, sharedSDKs)
+
+	// Each region must get the same number.
+	regions := l.Setup.regions()
+	return min(l.Clients, (sharedSDKs+regions-1)/regions*regions)
 }
 
-// turns returns how many sets of sessions a client continues in turn. A real session takes one step in several seconds.
+// usesRecorder reports whether a region's clients are [talker]s.
+func (l load) usesRecorder() bool { return l.Setup.hasDefaults() && l.PerRequest == 1 }
+
+// turns returns how many conversations a client continues in turn. A real session takes one step in several seconds.
 // One that is faster than the call index would share its transactions with itself, which is cheaper.
-func (l load) turns() int {
-	if !l.Setup.hasDefaults() || l.PerRequest > 1 {
-		return 1
-	}
-	return max(8, 128/l.Clients)
-}
+func (l load) turns() int { return max(8, 128/l.Clients) }
 
 // sessions returns the number of sessions that one request continues.
 func (l load) sessions() int {
@@ -107,7 +122,7 @@ const sharedSDKs = 16
 // would measure its timer.
 func (l load) busy() bool { return l.Clients*l.PerRequest >= clientsMax }
 
-// loads returns the loads of the comparison. A round takes a few seconds.
+// loads returns the loads of the comparison. Their numbers of requests are only the first guess.
 func loads() []load {
 	const batch = wire.BatchLinesMax
 	return []load{
@@ -154,9 +169,9 @@ func loads() []load {
 func finalityLoads(of setup) []load {
 	const batch = 64
 
-	// Twelve voters on one machine need about as long for half as many.
+	// Ten or twelve voters on one machine need about as long for half as many.
 	operations := 12_800
-	if of == setupFinality3 {
+	if of != setupFinality1 {
 		operations /= 2
 	}
 

@@ -62,6 +62,7 @@ type options struct {
 	indexer     int    // see [region.indexer]
 	plot        string // file
 	scale       float64
+	roundMin    time.Duration
 	overload    time.Duration
 	certificate string // file with a TLS certificate and its key
 
@@ -78,7 +79,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.StringVar(&opts.calls, "calls", "",
 		"`file` with the calls of the loads with defaults, as lines of {tool, input, directories}; default: a sample")
 	flags.BoolVar(&opts.finality, "finality", false,
-		"measure four regions until attestation, instead of one until commit")
+		"measure four or ten regions until attestation, instead of one until commit")
 	flags.BoolVar(&opts.await, "await", false,
 		"waiting clients request the attested receipt separately, instead of submitting with wait=attested")
 	flags.StringVar(&opts.dir, "dir", "",
@@ -89,7 +90,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.StringVar(&opts.plot, "plot", "", "`file` for a plot of latency and CPU time against rate, as SVG")
 	flags.DurationVar(&opts.overload, "overload", 0,
 		"instead of comparing, offer four regions twice what they can take for this long")
-	flags.Float64Var(&opts.scale, "scale", 1, "factor for the number of requests in a round")
+	flags.Float64Var(&opts.scale, "scale", 1, "factor for the number of requests in the first round")
+	flags.DurationVar(&opts.roundMin, "round", 15*time.Second, "repeat a shorter round with more requests")
 	flags.BoolVar(&opts.bound, "bound", false, "measure a server too that only verifies signatures")
 	flags.DurationVar(&opts.idle, "idle", 20*time.Second,
 		"how long the voters do nothing while their idle cost is measured")
@@ -161,7 +163,7 @@ func compare(ctx context.Context, args []string, stdout, stderr io.Writer) (err 
 func (o options) setups() []setup {
 	list := []setup{setupPlain, setupDefaults, setupFollower}
 	if o.finality {
-		list = []setup{setupFinality1, setupFinality3}
+		list = finalitySetups()
 	}
 
 	list = slices.DeleteFunc(list, func(s setup) bool { return len(o.selected(s)) == 0 })
@@ -173,7 +175,12 @@ func (o options) setups() []setup {
 
 // selected returns the loads of a setup that the command line asks for.
 func (o options) selected(of setup) (list []*compared) {
-	for _, l := range slices.Concat(loads(), finalityLoads(setupFinality1), finalityLoads(setupFinality3)) {
+	all := loads()
+	if of.measuresFinality() {
+		all = finalityLoads(of)
+	}
+
+	for _, l := range all {
 		matches := func(part string) bool { return strings.Contains(l.Name, part) }
 		if l.Setup == of && slices.ContainsFunc(strings.Split(o.only, "|"), matches) {
 			l.Requests = max(1, int(o.scale*float64(l.Requests)))
@@ -191,6 +198,8 @@ type bench struct {
 	systems []*entrant
 	setup   setup
 	report  *report
+
+	requests map[[2]string]int // that make a round long enough, by system and load
 }
 
 // run starts the systems, measures them, and stops them again.
@@ -220,6 +229,7 @@ func (b *bench) run(ctx context.Context, dir string) (err error) {
 
 // measure runs the rounds. The order of the systems alternates.
 func (b *bench) measure(ctx context.Context, selected []*compared) error {
+	b.requests = map[[2]string]int{}
 	for round := range b.options.rounds + 1 {
 		for _, c := range selected {
 			for _, s := range b.systems {
@@ -239,12 +249,33 @@ func (b *bench) measure(ctx context.Context, selected []*compared) error {
 	return nil
 }
 
+// timeLongEnough repeats a round with more requests until it lasts [options.roundMin]. A round ends at a checkpoint or
+// a block, and the wait for that would distort a short one.
+func (b *bench) timeLongEnough(ctx context.Context, s *entrant, work load, round int) (measured, error) {
+	const margin = 1.15
+	key := [2]string{s.name, work.Name}
+	for {
+		if round > 0 {
+			work.Requests = max(work.Requests, b.requests[key])
+		}
+
+		m, err := timed(ctx, s.system, work, round)
+		if s.oneRound {
+			s.close()
+		}
+		if err != nil {
+			return m, err
+		}
+
+		b.requests[key] = int(float64(work.Requests) * margin * b.options.roundMin.Seconds() / m.Seconds)
+		if round == 0 || m.Seconds >= b.options.roundMin.Seconds() {
+			return m, nil
+		}
+	}
+}
+
 // take measures one system in one round.
 func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) error {
-	if s.oneRound {
-		defer s.close()
-	}
-
 	l := c.load
 
 	// It only warms the servers up.
@@ -252,7 +283,7 @@ func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) er
 		l.Requests = max(1, l.Requests/4)
 	}
 
-	m, err := timed(ctx, s.system, l, round)
+	m, err := b.timeLongEnough(ctx, s, l, round)
 	if err != nil {
 		return fmt.Errorf("%s, round %d: %w", s.name, round, err)
 	}

@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -21,7 +20,7 @@ import (
 
 const (
 	votersCount = 3
-	agentsCount = 64
+	agentsCount = 256
 	patience    = 60 * time.Second
 )
 
@@ -115,11 +114,6 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 	if err != nil {
 		return err
 	}
-	if law, err := constitution.Default(); err != nil || law.PolicyHash() != policy.PolicyHash {
-		return errors.Join(errors.New("the region has another constitution than the default one: "+
-			"build bizra and bench from the same commit"),
-			err)
-	}
 	r.known = client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region, Document: policy.DocumentDigest}
 	key, err := pci.LoadKey(operatorKey)
 	if err != nil {
@@ -165,7 +159,7 @@ func (r *region) openSessions(ctx context.Context, work load, calls workload.Cal
 	agent.Record = &workload.Record{}
 
 	// The IDs depend only on the client's number, so that the baseline receives the same calls.
-	ids := sessionIDs(fmt.Sprint(number), work.sessions()*work.turns())
+	ids := sessionIDs(fmt.Sprint(number), work.sessions())
 	walks, err := agent.OpenAll(ctx, ids)
 	if err != nil {
 		return nil, err
@@ -175,14 +169,7 @@ func (r *region) openSessions(ctx context.Context, work load, calls workload.Cal
 		walk.Calls = calls
 	}
 	r.entries.Add(int64(len(walks)))
-	if work.turns() == 1 {
-		return walks, nil
-	}
-
-	// A first step reports no result, so it is cheaper. With so many sessions, it must not count.
-	r.entries.Add(int64(len(walks)))
-	_, _, err = caller(walks).step(ctx, agent.Client, load{PerRequest: len(walks)})
-	return walks, err
+	return walks, nil
 }
 
 // watchCertificates opens an event stream from the current leader. Unlike a waiting client, it causes no checkpoint.

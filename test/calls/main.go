@@ -23,6 +23,8 @@ import (
 	"github.com/bizra/bizra/guard/leaderanalysis"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/workload"
 )
 
 const (
@@ -130,7 +132,7 @@ func (g *generator) drawCall() object {
 	case share < 38:
 		event := g.commands[g.used%len(g.commands)]
 		g.used++
-		return newCall("Bash", event.Dir, event.Input)
+		return newCall("Bash", project, moveInput(event, project))
 	case share < 48:
 		return newCall("Read", project, object{"file_path": file, "offset": g.IntN(300), "limit": 80})
 	case share < 67:
@@ -150,10 +152,20 @@ func (g *generator) drawCall() object {
 	}
 }
 
-func newCall(tool, project string, input object) object {
+func newCall(tool, project string, input any) object {
+	return object{"tool": tool, "input": input, "directories": directoriesOf(project).Fields()}
+}
+
+func directoriesOf(project string) client.Directories {
 	user, _, _ := strings.Cut(strings.TrimPrefix(project, "/home/"), "/")
-	folders := object{"dir": project, "project": project, "home": "/home/" + user}
-	return object{"tool": tool, "input": input, "directories": folders}
+	return client.Directories{Dir: project, Project: project, Home: "/home/" + user}
+}
+
+// moveInput moves a command into a project, as the benchmarks do, so that the filter sees what they will send.
+func moveInput(event shellEvent, project string) json.RawMessage {
+	input, _ := pci.FromGo(event.Input) // it was decoded from JSON
+	directories, _ := pci.FromGo(directoriesOf(event.Dir).Fields())
+	return json.RawMessage(workload.Call{Input: input, Directories: directories}.MovedTo(directoriesOf(project)))
 }
 
 func (g *generator) drawLogNormal(mu, sigma float64) int {

@@ -10,12 +10,24 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sdk/go/client"
 )
 
 // Call is a tool call whose input goes to the region.
 type Call struct {
 	Tool               string
 	Input, Directories pci.Value
+}
+
+// MovedTo returns the call's input as JSON, with the paths of another project and home.
+func (c Call) MovedTo(to client.Directories) string {
+	var moves []string
+	for _, move := range [][2]string{{"project", to.Project}, {"home", to.Home}} {
+		if from := c.Directories.At(move[0]).String(); from != "" {
+			moves = append(moves, from, move[1])
+		}
+	}
+	return strings.NewReplacer(moves...).Replace(c.Input.Canonical())
 }
 
 // Calls is a list of calls that sessions make in a circle.
