@@ -93,25 +93,8 @@ func (s *sharedBytes) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-// encodeCommand encodes a command. The CBOR library would produce the same bytes, but copy each proof three times.
-func encodeCommand(c command) []byte {
-	const fields, headBytesMax = 4, 9
-	size := (1+fields)*headBytesMax + len(c.Payload)
-	for _, proof := range c.Proofs {
-		size += headBytesMax + len(proof)
-	}
-
-	w := cborWriter{append(make([]byte, 0, size), commandVersion)}
-	w.writeHead(cborArray, fields)
-	w.writeInt(int64(c.Kind))
-	w.writeInt(c.StampMillis)
-	w.writeSliceHead(cborArray, len(c.Proofs), c.Proofs == nil)
-	for _, proof := range c.Proofs {
-		w.writeBytes(proof)
-	}
-	w.writeBytes(c.Payload)
-	return w.buf
-}
+// encodeCommand encodes a command.
+func encodeCommand(c command) []byte { return append([]byte{commandVersion}, kv.MustMarshal(c)...) }
 
 // EncodeProofs returns the command that submits proofs, each in canonical form with its signature. There may be at most
 // [BatchProofsMax] proofs and [BatchBytesMax] bytes, including the analyses. An analysis lists the effects that the

@@ -1,25 +1,19 @@
 package fsm
 
 import (
-	"bytes"
+	"fmt"
 	"testing"
-
-	"pgregory.net/rapid"
-
-	"github.com/bizra/bizra/fsm/internal/kv"
 )
 
-func TestEncodeCommand_EncodesLikeCBORLibrary(t *testing.T) {
-	commands := rapid.Make[command]()
-	rapid.Check(t, func(t *rapid.T) {
-		c := commands.Draw(t, "command")
-		if rapid.Bool().Draw(t, "without content") {
-			c = command{Kind: c.Kind}
+// TestEncodeCommand_KeepsItsBytes pins the format, which is in Raft's log and which voters of two releases exchange.
+func TestEncodeCommand_KeepsItsBytes(t *testing.T) {
+	for want, c := range map[string]command{
+		"01840100f6f6":                   {Kind: kindProofs},
+		"018401208040":                   {Kind: kindProofs, StampMillis: -1, Proofs: []sharedBytes{}, Payload: []byte{}},
+		"0184011903e8834161f64043010203": {Kind: kindProofs, StampMillis: 1000, Proofs: []sharedBytes{{'a'}, nil, {}}, Payload: []byte{1, 2, 3}},
+	} {
+		if got := fmt.Sprintf("%x", encodeCommand(c)); got != want {
+			t.Errorf("%+v is encoded as %s, want %s", c, got, want)
 		}
-
-		want := append([]byte{commandVersion}, kv.MustMarshal(c)...)
-		if got := encodeCommand(c); !bytes.Equal(got, want) {
-			t.Fatalf("the command is encoded as\n%x, but the library gives\n%x", got, want)
-		}
-	})
+	}
 }

@@ -130,7 +130,6 @@ type buffers struct {
 	execution      module.Exec // see [Machine.exec]
 	lastEntryBytes []byte      // the entry that was appended last
 	rowBuf         []byte      // its row
-	recordBuf      []byte      // the session record that was staged last
 }
 
 // published holds the values that views read from other goroutines.

@@ -171,7 +171,7 @@ func TestApply_ReusesDecodedProofs(t *testing.T) {
 
 // TestTransitionAllocations uses many sessions in turn, as a busy region does. The count includes the store in memory.
 func TestTransitionAllocations(t *testing.T) {
-	const sessions, steps, allocationsMax = 64, 4, 40
+	const sessions, steps, allocationsMax = 64, 4, 66
 	r := fsmrig.New(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration, fsmtest.Unlimited))
 	agent := r.Fed.Agent("agent", fsmrig.Start)
 

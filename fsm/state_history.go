@@ -93,17 +93,20 @@ type sessionChange struct {
 	stepNumber uint64 // of the new node, from 0
 }
 
+// sessionRecord adds the machine's methods to the record.
+type sessionRecord entry.SessionRecord
+
 // stageSessionChange encodes the session's new record into eval.change, and adds the new step's digest (its head), the
 // session's state and the record's hash to the proof's outcome. Nothing is written until the entry is appended.
 func (m *Machine) stageSessionChange(eval *evaluation, rec *sessionRecord) {
-	m.recordBuf = rec.appendTo(m.recordBuf[:0])
+	record := kv.MustMarshal(rec)
 	last := rec.Session.Last
-	hash := sha256.Sum256(m.recordBuf)
+	hash := sha256.Sum256(record)
 	eval.out.Head = hexOf(last.Hash[:])
 	eval.out.State = last.State.String()
 	eval.out.Record = hexOf(hash[:])
 	eval.change = &sessionChange{
-		decoded: rec, record: m.recordBuf,
+		decoded: rec, record: record,
 		previous: eval.latestIndex, parent: eval.parentIndex, stepNumber: rec.Session.Nodes - 1,
 	}
 }

@@ -56,11 +56,7 @@ type readableMachine interface {
 
 // openVoter opens a voter's state and makes it the current one.
 func (s *state) openVoter(dir string) (*sharedMachine, error) {
-	// A receipt relies on Raft's log, so the apply goroutine need not wait for the store.
-	options := s.storeOptions(pebblestore.BusyMemTableBytes)
-	options.WriteBehind = true
-
-	st, err := s.node.cfg.Env.OpenStore(dir, options)
+	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(pebblestore.BusyMemTableBytes))
 	if err != nil {
 		return nil, err
 	}

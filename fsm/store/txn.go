@@ -6,10 +6,6 @@ import (
 	"slices"
 )
 
-// linearSearchMax is the maximum number of writes that findWrite searches linearly. For so few, that is faster than an
-// index.
-const linearSearchMax = 12
-
 // Txn is a set of writes over a Getter, which may be another Txn. Reads see the transaction's own writes first. The
 // store changes only when the caller commits the result of [Txn.Writes]. Only one goroutine at a time may use a Txn.
 // While a child has writes, its parent must not be written.
@@ -17,17 +13,16 @@ const linearSearchMax = 12
 // Merge and Reset empty a Txn, and it can be used again.
 type Txn struct {
 	base   Getter
-	parent *Txn       // nil unless this is a child, in which case it equals base
-	writes []Write    // one for each key, and cuts. Their bytes never change, so a parent can take them over.
-	index  writeIndex // finds writes by key; used if there are more than linearSearchMax
-	arena  *arena
+	parent *Txn           // nil unless this is a child, in which case it equals base
+	writes []Write        // one for each key, and cuts. Their bytes never change, so a parent can take them over.
+	index  map[string]int // positions in writes, without the cuts
 }
 
 // NewTxn returns an empty transaction over base.
-func NewTxn(base Getter) *Txn { return &Txn{base: base, arena: new(arena)} }
+func NewTxn(base Getter) *Txn { return &Txn{base: base, index: map[string]int{}} }
 
 // Child returns an empty transaction over t. t does not see its writes until Merge.
-func (t *Txn) Child() *Txn { return &Txn{base: t, parent: t, arena: t.arena} }
+func (t *Txn) Child() *Txn { return &Txn{base: t, parent: t, index: map[string]int{}} }
 
 // Get returns a copy of a value, or ErrNotFound.
 func (t *Txn) Get(key []byte) ([]byte, error) {
@@ -48,26 +43,21 @@ func (t *Txn) Get(key []byte) ([]byte, error) {
 // findWrite returns the position of key's write in t.writes, or -1. It ignores cuts, which truncate a key range instead
 // of writing their key, and the writes of parents.
 func (t *Txn) findWrite(key []byte) int {
-	if len(t.writes) > linearSearchMax {
-		return t.index.find(t.writes, key)
-	}
-	for i := range t.writes {
-		if bytes.Equal(t.writes[i].Key, key) && !t.writes[i].Cut {
-			return i
-		}
+	if i, ok := t.index[string(key)]; ok {
+		return i
 	}
 	return -1
 }
 
 // Set writes a copy of value.
-func (t *Txn) Set(key, value []byte) { t.setOrDelete(key, t.arena.copy(value), false) }
+func (t *Txn) Set(key, value []byte) { t.setOrDelete(key, append([]byte{}, value...), false) }
 
 // Delete deletes a key. It may be absent.
 func (t *Txn) Delete(key []byte) { t.setOrDelete(key, nil, true) }
 
 // Cut truncates the append-only series of key so that it begins at that record; see [Write]. Reads see the cut only
 // after the commit.
-func (t *Txn) Cut(key []byte) { t.appendWrite(Write{Key: t.arena.copy(key), Cut: true}) }
+func (t *Txn) Cut(key []byte) { t.appendWrite(Write{Key: bytes.Clone(key), Cut: true}) }
 
 // setOrDelete records a write of key, replacing any earlier one in t. It copies key but not value.
 func (t *Txn) setOrDelete(key, value []byte, isDelete bool) {
@@ -76,23 +66,15 @@ func (t *Txn) setOrDelete(key, value []byte, isDelete bool) {
 		t.writes[i].Delete = isDelete
 		return
 	}
-	t.appendWrite(Write{Key: t.arena.copy(key), Value: value, Delete: isDelete})
+	t.appendWrite(Write{Key: bytes.Clone(key), Value: value, Delete: isDelete})
 }
 
-// appendWrite appends a write of a key that t has not written before, or a cut (a truncation). It maintains the hash
-// index, which is used only above [linearSearchMax] writes.
+// appendWrite appends a write of a key that t has not written before, or a cut (a truncation).
 func (t *Txn) appendWrite(w Write) {
-	t.writes = append(t.writes, w)
-	switch n := len(t.writes); {
-	case n > linearSearchMax+1:
-		t.index.addLast(t.writes)
-	case n == linearSearchMax+1:
-		// The writes have just become too many for a linear search, so index all of them.
-		t.index.reset()
-		for i := range t.writes {
-			t.index.addLast(t.writes[:i+1])
-		}
+	if !w.Cut {
+		t.index[string(w.Key)] = len(t.writes)
 	}
+	t.writes = append(t.writes, w)
 }
 
 // Merge moves the writes of a child into its parent. It panics if t is not a child, because its writes would be lost.
@@ -122,14 +104,10 @@ func (t *Txn) Reset() {
 	used := len(t.writes)
 	clear(t.writes)
 	t.writes = t.writes[:0]
+	clear(t.index)
 	if cap(t.writes) > reusableCapacity(used) {
 		t.writes = nil
-	}
-
-	// The arena holds the bytes of keys and values. Children share it, and their merged writes still point into it, so
-	// only the outermost Txn may reset it.
-	if t.parent == nil {
-		t.arena.reset()
+		t.index = map[string]int{}
 	}
 }
 

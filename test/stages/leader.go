@@ -54,7 +54,7 @@ type session struct {
 
 // openLeader creates a region with open sessions in an empty directory.
 func openLeader(ctx context.Context, dir string, calls workload.Calls) (*leader, error) {
-	storeOptions := pebblestore.Options{Series: fsm.Series(), WriteBehind: true, Logger: slog.New(slog.DiscardHandler)}
+	storeOptions := pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)}
 	store, err := pebblestore.Open(filepath.Join(dir, "state"), storeOptions)
 	if err != nil {
 		return nil, err

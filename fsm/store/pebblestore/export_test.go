@@ -11,6 +11,3 @@ func (o Options) WithWAL() Options { o.test.withWAL = true; return o }
 // WithoutSync does not sync the files of series before Pebble writes a table. After a crash, the table may then refer
 // to lost records.
 func (o Options) WithoutSync() Options { o.test.withoutSync = true; return o }
-
-// Limits of a commit that is written behind.
-const WriteBehindWritesMin, WriteBehindBytesMax = writeBehindWritesMin, writeBehindBytesMax

@@ -99,9 +99,6 @@ type Options struct {
 	Series []store.Series
 	// ReadOnly opens an existing store without changing the disk. Commit and Sync then fail.
 	ReadOnly bool
-	// WriteBehind lets a large Commit return once it is checked and copied, and writes it on another goroutine. Later
-	// reads still see it. If the write fails, the store fails.
-	WriteBehind bool
 	// NoPacking leaves new files uncompressed. It is for measuring write volume and the cost of packing.
 	NoPacking bool
 	// FS is the file system. If it is nil, the store uses the operating system's and logs warnings about slow disks.
@@ -190,17 +187,13 @@ type Store struct {
 	lock              *pebble.Lock
 	fs                vfs.FS
 	health            *healthMonitor
-	pointReader       pointReader
 	series            *seriesSet
 	tidier            *tidier
 	readOnly          bool
 	unflushedBytesMax int64
 
-	writeBehind   bool
-	pendingCommit *pendingCommit
-
 	extents        atomic.Pointer[extents] // after the last commit
-	commitMu       sync.Mutex              // serializes commits; held until a commit is written, even in the background
+	commitMu       sync.Mutex              // serializes commits
 	unflushedBytes int64                   // guarded by commitMu; bytes appended since Commit last started a flush
 	uncounted      []string                // guarded by commitMu; segment files that the first commit removes
 	// flushDone is guarded by commitMu; closed at the end of that flush; nil before the first one.
@@ -246,9 +239,6 @@ func Open(dir string, opts Options) (*Store, error) {
 		series:            newSeriesSet(fs, dir, h, opts.Series, opts.test.segmentBytes),
 		readOnly:          opts.ReadOnly,
 		unflushedBytesMax: cmp.Or(opts.test.segmentBytes, unflushedBytesMax),
-
-		writeBehind:   opts.WriteBehind,
-		pendingCommit: newPendingCommit(),
 	}
 
 	// The tidier compresses and deletes old files in the background.
@@ -373,14 +363,9 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	}
 	defer s.endCall()
 
-	// A commit that is being written in the background has already returned, so reads must see it.
-	if value, err := s.pendingCommit.get(key); !errors.Is(err, errNotPending) {
-		return value, err
-	}
-
 	seriesIndex := store.FindSeries(s.series.specs, key)
 	if seriesIndex < 0 {
-		return s.pointReader.get(s.db, key)
+		return getFromPebble(s.db, key)
 	}
 
 	// Pin the current extents, the range of records in each series, so that their files are not deleted during the
@@ -402,8 +387,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	return s.series.get(seriesIndex, key, list[seriesIndex])
 }
 
-// Commit implements store.Store. It does not sync. With [Options.WriteBehind], a large commit returns once it is
-// validated and copied, and is written in the background.
+// Commit implements store.Store. It does not sync.
 func (s *Store) Commit(writes []store.Write) error {
 	if err := store.CheckWrites(writes); err != nil {
 		return err
@@ -421,27 +405,15 @@ func (s *Store) Commit(writes []store.Write) error {
 	}
 
 	s.commitMu.Lock()
+	defer s.commitMu.Unlock()
 
 	// spans has the range of records in each append-only series, and CheckAppends advances it by the writes. Check the
 	// store's health again, because the previous commit may have failed while this one waited for the lock.
 	spans := s.extents.Load().spans()
 	if err := cmp.Or(s.health.err(), store.CheckAppends(s.series.specs, spans, writes)); err != nil {
-		s.commitMu.Unlock()
 		return err
 	}
-
-	if !s.writeBehind || !canWriteBehind(writes) {
-		defer s.commitMu.Unlock()
-		return s.writeCommit(spans, writes)
-	}
-
-	// The goroutine takes over the lock, so the next commit, sync or checkpoint waits for it.
-	copied := s.pendingCommit.begin(writes)
-	go func() {
-		defer s.commitMu.Unlock()
-		s.pendingCommit.finish(s.writeCommit(spans, copied))
-	}()
-	return nil
+	return s.writeCommit(spans, writes)
 }
 
 // writeCommit writes a validated commit: first the records of append-only series to their files, then one batch to
@@ -522,9 +494,7 @@ func (s *Store) applyBatch(writes []store.Write, list extents, extentsChanged bo
 		}
 	}
 
-	err = s.db.Apply(batch, pebble.NoSync)
-	s.pointReader.invalidate() // its iterator would not see this batch
-	return err
+	return s.db.Apply(batch, pebble.NoSync)
 }
 
 // startFlush starts a Pebble flush in the background, and returns a channel that is closed when it ends. It tells the
@@ -610,8 +580,6 @@ func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) e
 // Snapshot implements store.Store. A snapshot consists of a Pebble snapshot, and of the records in the append-only
 // files that this counts (its extents).
 func (s *Store) Snapshot() (store.Snapshot, error) {
-	// A Pebble snapshot would not include a commit that has returned but is still being written in the background.
-	s.pendingCommit.wait()
 	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
@@ -685,15 +653,12 @@ func (s *Store) Close() error {
 		return fmt.Errorf("closing the store: %w (%d)", store.ErrInUse, n)
 	}
 
-	// A commit may still be being written in the background.
-	s.pendingCommit.wait()
 	s.closed = true
 	if s.flushTimer != nil {
 		s.flushTimer.Stop()
 	}
 
 	s.tidier.stop()
-	s.pointReader.invalidate()
 
 	// Pebble has no write-ahead log, so closing it would lose the commits since the last flush.
 	if !s.readOnly && s.health.err() == nil {
