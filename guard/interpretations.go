@@ -98,7 +98,12 @@ func (in input) withArgsInCommand() input {
 // withOtherSynonyms returns an interpretation for each synonym in names that the input has, except the first.
 func (in input) withOtherSynonyms(tool string, names []string) (others []input) {
 	// The guard reads the first synonym that an input has, so each interpretation drops those before its own.
-	given := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return in.list(name) == nil })
+	var given []string
+	for _, name := range names {
+		if in.list(name) != nil {
+			given = append(given, name)
+		}
+	}
 	for i := 1; i < len(given); i++ {
 		others = append(others, in.without(given[:i]))
 	}

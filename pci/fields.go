@@ -229,8 +229,18 @@ func (m *Fields) Object(name string, list func(*Fields)) {
 		m.writeName(name)
 		m.writeObject(list)
 	} else {
-		m.source.Object(name).Read(list)
+		m.source.Object(name).readAndRelease(list)
 	}
+}
+
+// readAndRelease is [Object.Read] for the object that was opened last, if nobody needs it afterward. The next nested
+// object then reuses its memory.
+func (o *Object) readAndRelease(list func(*Fields)) {
+	r := o.reader
+	objects, fields := len(r.objects)-1, len(r.fields)-len(o.fields)
+
+	o.Read(list)
+	r.objects, r.fields = r.objects[:objects], r.fields[:fields]
 }
 
 // handleNull reports whether the field is null, in which case the caller has nothing more to read or write. When
@@ -299,7 +309,7 @@ func List[T any](m *Fields, name string, v *[]T, countMax int, list func(*T, *Fi
 	}
 	for _, e := range m.source.Array(name, countMax) {
 		var element T
-		m.source.Element(name, e).Read(func(m *Fields) { list(&element, m) })
+		m.source.Element(name, e).readAndRelease(func(m *Fields) { list(&element, m) })
 		*v = append(*v, element)
 	}
 }

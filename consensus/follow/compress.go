@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
+	pool "github.com/libp2p/go-buffer-pool"
 
 	"github.com/bizra/bizra/p2p"
 )
@@ -20,6 +21,15 @@ const compressedEntriesMin = 4 // fewer entries have too little in common
 //nolint:gochecknoglobals // Scratch memory of about 1 MiB each, which the nodes of a simulation must share.
 var compressors sync.Pool
 
+// decompressors has a decoder for each concurrent call. With one shared decoder, which decodes only a few frames at a
+// time, a region that sends costly frames would hold up the frames of all others.
+//
+//nolint:gochecknoglobals // Scratch memory, like compressors.
+var decompressors sync.Pool
+
+// plainBytesUsual is enough for the encoded entries of a usual frame.
+const plainBytesUsual = 2 * frameEntriesBytes
+
 func newCompressor() (*zstd.Encoder, error) {
 	return zstd.NewWriter(nil,
 		zstd.WithEncoderLevel(zstd.SpeedFastest),
@@ -28,6 +38,16 @@ func newCompressor() (*zstd.Encoder, error) {
 		zstd.WithLowerEncoderMem(true),
 		zstd.WithEncoderCRC(false), // the transport authenticates every byte
 	)
+}
+
+// takeDecompressor returns a decoder that the caller may put into decompressors afterward. It starts no goroutine.
+func takeDecompressor() (*zstd.Decoder, error) {
+	if decoder, ok := decompressors.Get().(*zstd.Decoder); ok {
+		return decoder, nil
+	}
+
+	// Limit the decompressed size, because a Byzantine peer could send a compression bomb.
+	return zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(FrameBytesMax))
 }
 
 // compress sets f.Compressed to the zstd encoding of f.Entries, unless there are too few of them. Call it before the
@@ -106,14 +126,16 @@ func (f *frame) decompressAndCheck() error {
 		return fmt.Errorf("%w: frame contains both plain and compressed entries", ErrMalformed)
 	}
 
-	// Limit the decompressed size, because a Byzantine peer could send a compression bomb.
-	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(FrameBytesMax))
+	decoder, err := takeDecompressor()
 	if err != nil {
 		return err
 	}
-	defer decoder.Close()
+	defer decompressors.Put(decoder)
 
-	plain, err := decoder.DecodeAll(f.Compressed, nil)
+	buffer := pool.Get(plainBytesUsual)
+	defer pool.Put(buffer) // Unmarshal copies the entries
+
+	plain, err := decoder.DecodeAll(f.Compressed, buffer[:0])
 	if err != nil {
 		return fmt.Errorf("%w: compressed entries: %w", ErrMalformed, err)
 	}

@@ -6,11 +6,14 @@ import (
 	"reflect"
 	"runtime"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func compressedFrame(t testing.TB, entries [][]byte) *frame {
@@ -100,5 +103,44 @@ func TestCompression_BoundsMemoryForBomb(t *testing.T) {
 		if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 16*FrameBytesMax {
 			t.Errorf("%s: allocated %d bytes in total, want at most %d", name, allocated, 16*FrameBytesMax)
 		}
+	}
+}
+
+// costlyZstd returns valid zstd data within the limits that is slow to decode: each block of 16 bytes has three tables.
+func costlyZstd() []byte {
+	head := []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 0x38, 8 << 3, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1}
+	block := []byte{13<<3 | 2<<1, 0, 0, 0, 1, 0xa8, 0xe4, 0xff, 0xe3, 0x7f, 0xe4, 0xff, 0, 0, 0, 4}
+	return slices.Concat(head, bytes.Repeat(block, FrameBytesMax/len(block)-64), []byte{1, 0, 0})
+}
+
+func TestCompression_CostlyFramesDoNotBlockOthers(t *testing.T) {
+	check.E2E(t)
+	const senders, rounds, passedMin = 4, 3, 100
+
+	var decoded atomic.Int64
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	for range senders {
+		sending.Go(func() {
+			costly := costlyZstd()
+			for range rounds {
+				_ = (&frame{Kind: frameEntries, Compressed: costly}).decompressAndCheck() // it holds no entries
+				decoded.Add(1)
+			}
+		})
+	}
+
+	// Count only while all senders are busy.
+	honest := compressedFrame(t, dummyEntries(8))
+	passed := 0
+	for decoded.Load() < senders*(rounds-1) {
+		received := *honest
+		check.NoError(t, received.decompressAndCheck())
+		if decoded.Load() > 0 {
+			passed++
+		}
+	}
+	if passed < passedMin {
+		t.Errorf("%d small frames were decoded beside the costly ones, want at least %d", passed, passedMin)
 	}
 }

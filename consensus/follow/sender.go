@@ -80,7 +80,7 @@ const (
 	foreignFrameInterval = time.Second           // to other regions
 	// foreignBacklogMax is the backlog at which entries for another region wait only for frameInterval, because they
 	// must be replayed before the next checkpoint can be cosigned.
-	foreignBacklogMax = 32
+	foreignBacklogMax = 128
 
 	// On a sparse stream, only this many checkpoints and certificates are sent without delay. The others wait like
 	// entries.

@@ -34,15 +34,15 @@ func TestSender_BatchesEntriesUnderLoad(t *testing.T) {
 		"to another region, many": {
 			foreign:   true,
 			interval:  7 * time.Millisecond,
-			entries:   100,
+			entries:   400,
 			delayMax:  foreignBacklogMax * 7 * time.Millisecond,
 			framesMin: 4,
 			framesMax: 5,
 		},
 		"to another region, very many": {
 			foreign:   true,
-			interval:  970 * time.Microsecond,
-			entries:   500,
+			interval:  370 * time.Microsecond,
+			entries:   1300,
 			delayMax:  frameInterval,
 			framesMin: 10,
 			framesMax: 12,

@@ -160,7 +160,7 @@ func HasOriginRule(rules []Rule) bool {
 // labelsByEffect returns the sorted labels of each of c's effects, so that they are split once instead of once per
 // rule.
 func (c *Call) labelsByEffect() [][]string {
-	labels := make([][]string, 0, Max)
+	labels := make([][]string, 0, len(c.Effects))
 	for i := range c.Effects {
 		labels = append(labels, c.Effects[i].Labels.Names())
 	}

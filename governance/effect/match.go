@@ -253,7 +253,7 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	if m.TargetOrigin != "" && m.TargetOrigin != e.TargetOrigin {
 		return false
 	}
-	if !m.selectsVerb(e) || !isEmptyOrContains(m.What, e.What) || !isEmptyOrContains(m.Where, e.Where) {
+	if !isEmptyOrContains(m.What, e.What) || !isEmptyOrContains(m.Where, e.Where) || !m.selectsVerb(e) {
 		return false
 	}
 

@@ -113,8 +113,12 @@ func KindInJSON(data []byte) string {
 
 // locate returns the credentials in a text that may have escapes.
 func locate(text string) (hits []hit, complete bool) {
-	plain := unescapedView(text, true)
-	hits, complete = search(plain.text, false)
+	hits, complete = search(unescapedView(text, false).text, false)
+	if len(hits) == 0 {
+		return nil, complete
+	}
+
+	plain := unescapedView(text, true) // with the positions, which cost more than the text
 	for i := range hits {
 		hits[i].parts = plain.inSource(hits[i].parts)
 	}

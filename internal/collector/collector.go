@@ -2,10 +2,13 @@
 package collector
 
 import (
+	"math"
 	"os"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 
 	"github.com/bizra/bizra/internal/periodic"
 )
@@ -13,16 +16,21 @@ import (
 // By default, Go collects garbage whenever the heap has doubled. A node's live heap is small, so a busy node would
 // collect many times a second. These settings give a small heap more room. A large heap keeps Go's default.
 const (
-	garbageBytes     = 64 << 20 // wanted between two collections
-	garbageShareMax  = 1.0 / 16 // of the memory limit, which is GOMEMLIMIT or follows from that of the container
+	garbageShareMax  = 1.0 / 16 // of the least of GOMEMLIMIT, the container's limit and the machine's memory
 	gcPercentDefault = 100
-	gcPercentMax     = 400 // bounds the garbage if the heap grows between two adjustments
+	gcPercentMax     = 800 // bounds the garbage if the heap grows between two adjustments
 	gcPercentStep    = 50  // a change stops all goroutines, so small ones are left out
 	gcAdjustInterval = time.Second
 )
 
+// The bytes of garbage that are wanted between two collections.
+const (
+	ForNode = 256 << 20
+	ForJob  = 64 << 20 // a backup, an audit or a restore, which may run beside a node
+)
+
 // Tune adjusts the garbage collector of the process until stop is called. It does nothing if GOGC is set.
-func Tune() (stop func()) {
+func Tune(garbageBytes uint64) (stop func()) {
 	if os.Getenv("GOGC") != "" {
 		return func() {}
 	}
@@ -30,10 +38,16 @@ func Tune() (stop func()) {
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	percent := gcPercentDefault
 
+	// Outside a container, nothing else tells the runtime that the machine is small.
+	machineBytes, err := memlimit.FromSystem()
+	if err != nil {
+		machineBytes = math.MaxUint64
+	}
+
 	var task periodic.Task
 	task.Start(0, func() time.Duration {
 		metrics.Read(samples)
-		wanted := gcPercent(samples[0].Value.Uint64(), samples[1].Value.Uint64())
+		wanted := gcPercent(garbageBytes, samples[0].Value.Uint64(), min(samples[1].Value.Uint64(), machineBytes))
 		if wanted != percent {
 			percent = wanted
 			debug.SetGCPercent(percent)
@@ -48,8 +62,8 @@ func Tune() (stop func()) {
 }
 
 // gcPercent returns the value of GOGC for a live heap under a memory limit.
-func gcPercent(liveBytes, limitBytes uint64) int {
-	room := min(garbageBytes, garbageShareMax*float64(limitBytes))
+func gcPercent(garbageBytes, liveBytes, limitBytes uint64) int {
+	room := min(float64(garbageBytes), garbageShareMax*float64(limitBytes))
 	percent := int(min(gcPercentMax, 100*room/float64(max(liveBytes, 1))))
 
 	return max(gcPercentDefault, percent-percent%gcPercentStep)

@@ -15,13 +15,14 @@ func TestGCPercent(t *testing.T) {
 		live, limit uint64
 		want        int
 	}{
-		{"before the first collection", 0, unlimited, 400},
-		{"small heap", 8 * mib, unlimited, 400},
-		{"medium heap", 30 * mib, unlimited, 200},
+		{"before the first collection", 0, unlimited, 800},
+		{"small heap", 8 * mib, unlimited, 800},
+		{"medium heap", 120 * mib, unlimited, 200},
+		{"machine with 1 GiB", 30 * mib, 1024 * mib, 200},
 		{"large heap", 500 * mib, unlimited, 100},
 		{"small container", 16 * mib, 256 * mib, 100},
 	} {
-		if got := gcPercent(c.live, c.limit); got != c.want {
+		if got := gcPercent(ForNode, c.live, c.limit); got != c.want {
 			t.Errorf("%s: GOGC is %d, want %d", c.name, got, c.want)
 		}
 	}
@@ -37,7 +38,7 @@ func TestTuneCollector_YieldsToGOGC(t *testing.T) {
 		debug.SetGCPercent(given)
 
 		synctest.Test(t, func(t *testing.T) {
-			stop := Tune()
+			stop := Tune(ForNode)
 			defer stop()
 			synctest.Wait()
 

@@ -99,7 +99,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 		return nil, errors.Join(err, daemon.stopProfile())
 	}
 
-	daemon.stopTuning = collector.Tune()
+	daemon.stopTuning = collector.Tune(collector.ForNode)
 	daemon.stopWaiting = logWhenReady(ctx, daemon.Node, cfg.Log)
 	return daemon, nil
 }

@@ -134,7 +134,7 @@ func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false
 // ParseBrief is for a reader that matches attachments with an entry whose hash is verified. It takes less than half the
 // time of [Parse]. Of a proof, it reads only the index, the envelope, and the outcome's code, session and verdict.
 func ParseBrief(data []byte) (*Entry, error) {
-	envelope, rest := cutEnvelope(data)
+	envelope, rest := cutEnvelope(data, true)
 	v, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})
 	if envelope == nil || err != nil || !bytes.HasSuffix(data, []byte(versionSuffix)) {
 		return Parse(data)
@@ -160,8 +160,8 @@ var versionSuffix = fmt.Sprintf(`"v":%d}`, entryVersion) //nolint:gochecknogloba
 
 // cutEnvelope decodes the signed envelope in an entry's JSON, and returns the rest of the entry with null in the
 // envelope's place. That avoids parsing the envelope twice. If there is no valid envelope, it returns nil and the whole
-// entry.
-func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
+// entry. Unless needsOutcome is set, the outcome of a session's transition becomes null too.
+func cutEnvelope(data []byte, needsOutcome bool) (envelope *pci.Envelope, rest []byte) {
 	const name = `"envelope":`
 	before, value, _ := bytes.Cut(data, []byte(name)) // in a valid entry, only a number can precede it
 
@@ -170,6 +170,16 @@ func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 	// Leave an oversized entry whole, so that the caller's size limit rejects it.
 	if envelope == nil || len(data) > merkle.EntryBytesMax {
 		return nil, data
+	}
+
+	if !needsOutcome && envelope.Payload.Action == action.SessionTransition {
+		// In a valid entry, an analysis has no kind, and only numbers follow the region. A replay rejects any other.
+		const outcomeName, regionName = `,"kind":"proof","outcome":`, `,"region":`
+		middle, outcomeAndRest, _ := bytes.Cut(after, []byte(outcomeName))
+		if end := bytes.LastIndex(outcomeAndRest, []byte(regionName)); end >= 0 {
+			return envelope, slices.Concat(
+				before, []byte(name+jsonNull), middle, []byte(outcomeName+jsonNull), outcomeAndRest[end:])
+		}
 	}
 	return envelope, slices.Concat(before, []byte(name+jsonNull), after)
 }
@@ -181,7 +191,7 @@ func parseEntry(data []byte, needsOutcome, isOpen bool) (*Entry, error) {
 	var envelope *pci.Envelope
 	rest := data
 	if !isOpen { // an unknown field before the envelope may contain another one
-		envelope, rest = cutEnvelope(data)
+		envelope, rest = cutEnvelope(data, needsOutcome)
 	}
 
 	whole, err := pci.Parse(rest, pci.Limits{BytesMax: merkle.EntryBytesMax, DepthMax: pci.DepthMax + 1})

@@ -44,6 +44,7 @@ type frame struct {
 // frameCodec compresses and decompresses the packed segments of one file, and keeps an LRU cache of decoded frames.
 type frameCodec struct {
 	decoder func() (*zstd.Decoder, error)
+	packers sync.Pool // of *packer
 
 	mu     sync.Mutex
 	cached []frame // guarded by mu; least recently used first
@@ -57,23 +58,38 @@ func newFrameCodec() *frameCodec {
 	})}
 }
 
+// packer is the scratch memory for packing, about 1 MiB. Segments can be smaller than that, so it is reused.
+type packer struct {
+	encoder                *zstd.Encoder
+	plain, packed, decoded []byte
+}
+
+// takePacker returns a packer that the caller may put into c.packers afterward.
+func (c *frameCodec) takePacker() (*packer, error) {
+	if p, ok := c.packers.Get().(*packer); ok {
+		return p, nil
+	}
+
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(frameBytesMax), zstd.WithAllLitEntropyCompression(true), zstd.WithLowerEncoderMem(true))
+	return &packer{encoder: encoder, plain: make([]byte, frameBytesMax)}, err
+}
+
 // packSegment compresses the first size bytes of the reader into a packed segment: a file of zstd frames that can be
 // read one by one, each with frameBytes of input. It does not sync the output.
 func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Reader, size, frameBytes int64) error {
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-		zstd.WithWindowSize(frameBytesMax), zstd.WithAllLitEntropyCompression(true), zstd.WithLowerEncoderMem(true))
+	p, err := c.takePacker()
 	if err != nil {
 		return err
 	}
+	defer c.packers.Put(p)
 
 	// The frames follow the header, which has the frame size, the offset of each frame, and the end offset.
 	frameCount := (size + frameBytes - 1) / frameBytes
 	offset := (frameCount + 2) * packedNumberBytes
 	header := appendPackedNumber(appendPackedNumber(nil, frameBytes), offset)
-	plain := make([]byte, frameBytes)
-	var packed, decoded []byte
 	for remaining := size; remaining > 0; remaining -= frameBytes {
-		plain = plain[:min(remaining, frameBytes)]
+		plain := p.plain[:min(remaining, frameBytes)]
 		_, err := io.ReadFull(from, plain)
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return err
@@ -81,16 +97,16 @@ func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Re
 
 		// Decode each frame again. Every node packs the same entries and then deletes the original, so a bug in the
 		// encoder would destroy all copies.
-		packed = encoder.EncodeAll(plain, packed[:0])
-		decoded, err = c.decodeFrame(decoded, packed, int64(len(plain)))
-		if err != nil || !bytes.Equal(decoded, plain) {
+		p.packed = p.encoder.EncodeAll(plain, p.packed[:0])
+		p.decoded, err = c.decodeFrame(p.decoded, p.packed, int64(len(plain)))
+		if err != nil || !bytes.Equal(p.decoded, plain) {
 			return errors.Join(errors.New("a frame does not decode to what was encoded"), err)
 		}
 
-		if _, err := to.WriteAt(packed, offset); err != nil {
+		if _, err := to.WriteAt(p.packed, offset); err != nil {
 			return err
 		}
-		offset += int64(len(packed))
+		offset += int64(len(p.packed))
 		header = appendPackedNumber(header, offset)
 	}
 

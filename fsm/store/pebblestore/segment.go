@@ -15,7 +15,7 @@ const (
 	retainedBytesDivisor = 128
 	// It has at least 1/unsyncedBytesDivisor of the unsynced bytes, because each segment of a burst costs an open file
 	// and a sync.
-	unsyncedBytesDivisor = 8
+	unsyncedBytesDivisor = 2
 
 	segmentNameFormat = "%015d-%015d"
 	packedSuffix      = ".packed"

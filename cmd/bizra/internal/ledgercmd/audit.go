@@ -156,7 +156,7 @@ type auditReport struct {
 }
 
 func (opts *auditOptions) run(cmd *cobra.Command, _ []string) error {
-	defer collector.Tune()()
+	defer collector.Tune(collector.ForJob)()
 
 	if opts.report {
 		return opts.auditAndReport(cmd)

@@ -82,7 +82,7 @@ the node rejects its token or another permanent error occurs.`,
 }
 
 func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	defer collector.Tune()()
+	defer collector.Tune(collector.ForJob)()
 
 	job := &backup.Job{
 		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.Token, All: opts.all, AllowPartial: opts.partial},

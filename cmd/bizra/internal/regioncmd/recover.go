@@ -104,7 +104,7 @@ have reapplied any lost revocations and erasures, and you have run "bizra region
 }
 
 func (opts *recoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	defer collector.Tune()()
+	defer collector.Tune(collector.ForJob)()
 
 	if !option.IsGiven(cmd, "data-dir") {
 		if opts.dataDir, err = findDataDir(datadir.PackagedConfig); err != nil {
