@@ -101,6 +101,9 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	}
 
 	rep.write(w, r.Method == http.MethodHead)
+	if rep.stream != nil {
+		rep.stream(recheckingWriter{w, ctx, sender}, http.NewResponseController(w).Flush)
+	}
 	return nil
 }
 

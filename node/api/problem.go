@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"net/http"
 	"strconv"
@@ -187,6 +188,8 @@ type reply struct {
 	retryAfter time.Duration
 	header     map[string]string // further headers; without Cache-Control, the response is not cached
 	release    func()            // called after the response is written; may be nil
+
+	stream func(to io.Writer, flush func() error) // writes the rest, if body is only the beginning; may be nil
 }
 
 // jsonReply returns a reply with status 200 and v as JSON. If err is not nil, it returns err instead, so a handler can
@@ -234,9 +237,11 @@ func (f *failure) toReply(requestID string) *reply {
 func (p *reply) write(w http.ResponseWriter, isHead bool) {
 	h := w.Header()
 	h.Set("Content-Type", p.media)
-	h.Set("Content-Length", strconv.Itoa(len(p.body)))
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Content-Type-Options", "nosniff")
+	if p.stream == nil {
+		h.Set("Content-Length", strconv.Itoa(len(p.body)))
+	}
 	if p.applied >= 0 {
 		h.Set(wire.HeaderApplied, strconv.FormatInt(p.applied, 10))
 	}

@@ -163,9 +163,10 @@ func (s *Server) proofRoutes() []route {
 	submit.responseTypes[wire.MediaJSON] = oneOf{outcome.Receipt{}, form("packed")}
 	submit.responseTypes[wire.MediaNDJSON] = oneOf{outcome.Receipt{}, form("packed"), wire.Problem{}}
 	submit.params = []param{{
-		in:          inHeader,
-		name:        wire.HeaderPrefer,
-		description: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string",
+		in:   inHeader,
+		name: wire.HeaderPrefer,
+		description: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string; " +
+			"with `" + wire.PreferIndependent + "`, each line of a batch is decided and answered by itself",
 	}, {
 		in:          inQuery,
 		name:        waitParam,

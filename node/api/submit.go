@@ -41,6 +41,10 @@ func (s *Server) submit(r *http.Request, a args) (*reply, error) {
 		r = r.WithContext(submit.WithWaitingClient(r.Context()))
 	}
 
+	if media == wire.MediaNDJSON && prefers(r, wire.PreferIndependent) {
+		return s.submitIndependently(r, waitsForAttestation)
+	}
+
 	results, err := s.submitTraced(r, media)
 	if err != nil {
 		return nil, err
@@ -54,7 +58,7 @@ func (s *Server) submit(r *http.Request, a args) (*reply, error) {
 	if media == wire.MediaNDJSON {
 		return s.linesReply(r, results), nil
 	}
-	return receiptReply(results[0].Receipt, prefersPacked(r))
+	return receiptReply(results[0].Receipt, prefers(r, wire.PreferPacked))
 }
 
 // submitTraced is [Server.submitBody] in a span, if tracing is enabled and the request has a valid trace header.
@@ -451,30 +455,43 @@ func checkSecrets(envelope []byte) *pci.Reject {
 	return nil
 }
 
-// submitLines submits a batch with one envelope per line, and returns one result per line, in the same order. An
-// invalid line fails on its own, and the others are still submitted.
-func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error) {
+// checkLines splits a batch, and returns the error of each line that must not be submitted. The caller must go on with
+// the returned request.
+func (s *Server) checkLines(r *http.Request, body []byte) (*http.Request, [][]byte, []ProofResult, error) {
 	// Count before splitting, which allocates for every line.
 	if n := bytes.Count(body, []byte{'\n'}); n > wire.BatchLinesMax+1 {
-		return nil, tooManyLinesFailure(n)
+		return r, nil, nil, tooManyLinesFailure(n)
 	}
 
 	lines := splitLines(body)
 	if len(lines) > wire.BatchLinesMax {
-		return nil, tooManyLinesFailure(len(lines))
+		return r, nil, nil, tooManyLinesFailure(len(lines))
 	}
 	if len(lines) == 0 {
-		return nil, failf(http.StatusBadRequest, "The body is empty: send one envelope per line.")
+		return r, nil, nil, failf(http.StatusBadRequest, "The body is empty: send one envelope per line.")
 	}
 
 	results := make([]ProofResult, len(lines))
-	var validLines [][]byte
-	var lineIndexes []int // for each of validLines, its index in lines
 	for i, line := range lines {
 		results[i].Err = checkLine(line)
 		if results[i].Err == nil {
 			r, results[i].Err = s.checkSender(r, line)
 		}
+	}
+	return r, lines, results, nil
+}
+
+// submitLines submits a batch with one envelope per line, and returns one result per line, in the same order. An
+// invalid line fails on its own, and the others are still submitted.
+func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error) {
+	r, lines, results, err := s.checkLines(r, body)
+	if err != nil {
+		return nil, err
+	}
+
+	var validLines [][]byte
+	var lineIndexes []int // for each of validLines, its index in lines
+	for i, line := range lines {
 		if results[i].Err == nil {
 			validLines = append(validLines, line)
 			lineIndexes = append(lineIndexes, i)
@@ -504,7 +521,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) ([]ProofResult, error
 // because each line has its own result.
 func (s *Server) linesReply(r *http.Request, results []ProofResult) *reply {
 	b := bytes.NewBuffer(make([]byte, 0, len(results)*receiptTypicalBytes))
-	packed := prefersPacked(r)
+	packed := prefers(r, wire.PreferPacked)
 	for _, o := range results {
 		s.metrics.observeProof(o)
 		s.writeResultLine(r.Context(), b, s.inPublicForm(o), packed)
@@ -521,11 +538,11 @@ func tooManyLinesFailure(n int) *failure {
 
 const receiptTypicalBytes = 768
 
-// prefersPacked reports whether the client accepts packed receipts. Other preferences are ignored, as RFC 7240 asks.
-func prefersPacked(r *http.Request) bool {
+// prefers reports whether a request has a preference. Unknown ones are ignored, as RFC 7240 asks.
+func prefers(r *http.Request, wanted string) bool {
 	for _, header := range r.Header.Values(wire.HeaderPrefer) {
 		for preference := range strings.SplitSeq(header, ",") {
-			if strings.TrimSpace(preference) == wire.PreferPacked {
+			if strings.TrimSpace(preference) == wanted {
 				return true
 			}
 		}

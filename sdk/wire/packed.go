@@ -23,6 +23,14 @@ const (
 	PreferPacked = "receipts=packed-1"
 )
 
+// With PreferIndependent, a node decides each line of a batch by itself. It answers in any order, with lines of the form
+// [INDEX,RESULT], and with HeaderPreferenceApplied.
+const (
+	PreferIndependent       = "lines=independent"
+	HeaderPreferenceApplied = "Preference-Applied"
+	IndependentBytesMax     = 64 << 10 // of such a batch
+)
+
 const (
 	packedBytesTypical = 640
 	floatBytes         = 8

@@ -44,8 +44,8 @@ type Config struct {
 	// are only placeholders.
 	Name string
 	// HTTPClient sends all requests except those to Unix sockets. The default client has connection timeouts. Redirects
-	// are never followed. With a transport other than [http.Transport], such as a tracing transport, each
-	// [Client.Submit] call is sent as a separate request with the caller's context.
+	// are never followed. With your own kind of transport, such as one for tracing, each proof is sent as a separate
+	// request with the caller's context, unless it is a [SharedTransport].
 	HTTPClient *http.Client
 	// RetriesMax is the maximum number of retries per request. Zero means 8; a negative value disables retries.
 	RetriesMax int
@@ -254,6 +254,10 @@ type request struct {
 	isTile        bool
 	acceptsPacked bool // the response may have packed receipts
 	canShare      bool // the body is one proof, which may share a request with other calls
+
+	// onLine asks for independent lines. If the node agrees, it gets each result when it arrives, and the response has
+	// no body.
+	onLine func(header http.Header, index int, result []byte)
 }
 
 // response is an HTTP response whose body has been read.
@@ -263,6 +267,7 @@ type response struct {
 	body   []byte
 
 	decoded wire.ProofResult // caches the receipt in body, or holds the caller's line of a shared request
+	isLine  bool             // of a shared request
 }
 
 // do sends a request until it gets a final response, which may have an error status. After a network error or a
@@ -360,6 +365,9 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	if r.acceptsPacked {
 		req.Header.Set(wire.HeaderPrefer, wire.PreferPacked)
 	}
+	if r.onLine != nil {
+		req.Header.Add(wire.HeaderPrefer, wire.PreferIndependent)
+	}
 	if r.accept != "" {
 		req.Header.Set("Accept", r.accept)
 	}
@@ -394,6 +402,11 @@ func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*re
 	defer res.Body.Close()
 
 	limit := cmp.Or(r.bytesMax, responseBytesMax)
+	if r.onLine != nil && res.Header.Get(wire.HeaderPreferenceApplied) == wire.PreferIndependent {
+		err := readIndependentLines(io.LimitReader(ctx.Reader(res.Body), limit), res.Header, r.onLine)
+		return &response{status: res.StatusCode, header: res.Header}, err
+	}
+
 	prealloc := min(max(res.ContentLength, 0), preallocBytesMax)
 	body := bytes.NewBuffer(make([]byte, 0, prealloc+bytes.MinRead))
 	_, err = body.ReadFrom(io.LimitReader(ctx.Reader(res.Body), limit+1))

@@ -1,20 +1,25 @@
 package client
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptrace"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Concurrent calls of [Client.Submit] share a request, because a request costs more than several proofs in it. They
-// share only one attempt. Each call keeps its own retries and pauses in [Client.do].
+// Concurrent calls that submit one proof each share a request, because a request costs more than several proofs in it.
+// The node decides and answers each line by itself. They share only one attempt, and each call keeps its own retries and
+// pauses in [Client.do].
 
 const (
 	sharedCallsMax     = 64
@@ -48,7 +53,7 @@ type sharedRequest struct {
 	timer  *time.Timer
 	cancel context.CancelFunc // nil until the request is sent
 
-	done     chan struct{} // closed when the fields below, and the results of the calls, are set
+	done     chan struct{} // closed when the fields below are set
 	response *response
 	err      error
 }
@@ -57,7 +62,10 @@ type sharedRequest struct {
 type sharedCall struct {
 	request *sharedRequest
 	proof   []byte // belongs to the caller, so it is read only while the call waits
-	result  []byte // its line of the response, or nil
+
+	answered chan struct{} // closed when the fields below are set; stays open if the response has no line for it
+	header   http.Header
+	result   []byte
 }
 
 // coalescerFor returns the coalescer for a node, which it creates on first use. Clients with different tokens share
@@ -75,6 +83,13 @@ func (c *Client) coalescerFor(node *endpoint) *coalescer {
 	return c.coalescers[node]
 }
 
+// SharedTransport is a transport that reads no trace or credential from a request's context, so one request may carry
+// the proofs of several callers.
+type SharedTransport interface {
+	http.RoundTripper
+	IgnoresContextValues()
+}
+
 // needsContext reports whether a request may depend on the values in its caller's context. A custom transport may read
 // a trace or a credential from it, and one request cannot carry those of several callers.
 func (e *endpoint) needsContext(ctx context.Context) bool {
@@ -83,26 +98,29 @@ func (e *endpoint) needsContext(ctx context.Context) bool {
 		transport = http.DefaultTransport
 	}
 
-	_, standard := transport.(*http.Transport)
-	return !standard || httptrace.ContextClientTrace(ctx) != nil
+	_, isStandard := transport.(*http.Transport)
+	_, isShared := transport.(SharedTransport)
+	return !(isStandard || isShared) || httptrace.ContextClientTrace(ctx) != nil
 }
 
 // attempt is [Client.attempt] for a request with one proof. If possible, the proof shares a request with those of
 // concurrent calls.
 func (c *coalescer) attempt(ctx context.Context, r request) (*response, error) {
 	// A line break would shift the responses of the other calls, and so would an empty last line.
-	isLine := bytes.IndexByte(r.body, '\n') < 0 && len(bytes.TrimSpace(r.body)) > 0
+	proof := bytes.TrimSuffix(r.body, []byte{'\n'})
+	isLine := bytes.IndexByte(proof, '\n') < 0 && len(bytes.TrimSpace(proof)) > 0
 	if !isLine || len(r.body) > sharedLineBytesMax || ctx.Err() != nil || c.node.needsContext(ctx) {
 		return c.client.attempt(ctx, c.node, r)
 	}
 
-	call := c.join(r.body)
+	call := c.join(proof)
 	defer c.leave()
 	if call == nil {
 		return c.timedAttempt(ctx, r)
 	}
 
 	select {
+	case <-call.answered:
 	case <-call.request.done:
 	case <-ctx.Done():
 		c.abandon(call)
@@ -135,7 +153,7 @@ func (c *coalescer) join(proof []byte) *sharedCall {
 	}
 
 	shared := c.gathering
-	call := &sharedCall{request: shared, proof: proof}
+	call := &sharedCall{request: shared, proof: proof, answered: make(chan struct{})}
 	shared.calls = append(shared.calls, call)
 	shared.bytes += len(proof) + 1
 
@@ -159,7 +177,7 @@ func (c *coalescer) abandon(call *sharedCall) {
 	defer c.mu.Unlock()
 
 	shared := call.request
-	shared.calls = slices.DeleteFunc(shared.calls, func(other *sharedCall) bool { return other == call })
+	shared.remove(call)
 	shared.bytes -= len(call.proof) + 1
 
 	if len(shared.calls) == 0 && shared.cancel != nil {
@@ -212,23 +230,62 @@ func (c *coalescer) flush() {
 		defer close(shared.done)
 		defer cancel()
 
-		shared.response, shared.err = c.timedAttempt(ctx, c.client.proofsRequest(wire.MediaNDJSON, body))
+		r := c.client.proofsRequest(wire.MediaNDJSON, body)
+		r.onLine = func(header http.Header, index int, result []byte) {
+			if 0 <= index && index < len(calls) && !calls[index].isAnswered() {
+				c.answer(calls[index], header, result)
+			}
+		}
+		shared.response, shared.err = c.timedAttempt(ctx, r)
+
+		// A node of 0.1.0 answers all lines together.
 		if shared.err == nil && shared.response.checkMediaType(wire.MediaNDJSON) == nil {
-			assignLines(calls, shared.response.body)
+			lines := slices.Collect(bytes.Lines(shared.response.body))
+			for i := 0; i < len(lines) && len(lines) == len(calls); i++ {
+				r.onLine(shared.response.header, i, lines[i])
+			}
 		}
 	}()
 }
 
-// assignLines gives each call its line of a response, if there is exactly one for each.
-func assignLines(calls []*sharedCall, body []byte) {
-	lineBreak := []byte{'\n'}
-	lines := bytes.SplitN(bytes.TrimSuffix(body, lineBreak), lineBreak, len(calls)+1)
-	if len(lines) != len(calls) {
-		return
-	}
+// answer gives a call its line. From then on, it no longer keeps the request alive.
+func (c *coalescer) answer(call *sharedCall, header http.Header, result []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	for i, call := range calls {
-		call.result = lines[i]
+	call.request.remove(call)
+	call.header, call.result = header, result
+	close(call.answered)
+}
+
+func (s *sharedRequest) remove(call *sharedCall) {
+	s.calls = slices.DeleteFunc(s.calls, func(other *sharedCall) bool { return other == call })
+}
+
+func (c *sharedCall) isAnswered() bool {
+	select {
+	case <-c.answered:
+		return true
+	default:
+		return false
+	}
+}
+
+// readIndependentLines calls onLine for each line of the form [INDEX,RESULT].
+func readIndependentLines(body io.Reader, header http.Header, onLine func(http.Header, int, []byte)) error {
+	for lines := bufio.NewReader(body); ; {
+		line, err := lines.ReadBytes('\n')
+		if errors.Is(err, io.EOF) {
+			return nil // a call without a line sends its own request
+		}
+		if err != nil {
+			return fmt.Errorf("read the results of a shared request: %w", err)
+		}
+
+		number, result, _ := bytes.Cut(bytes.TrimPrefix(line, []byte("[")), []byte(","))
+		if index, err := strconv.Atoi(string(number)); err == nil {
+			onLine(header, index, bytes.TrimSuffix(result, []byte("]\n")))
+		}
 	}
 }
 
@@ -248,33 +305,41 @@ func (c *coalescer) timedAttempt(ctx context.Context, r request) (*response, err
 
 // ownResponse returns what a request with only this call's proof would have returned, or [errSendSeparately].
 func (c *sharedCall) ownResponse() (*response, error) {
-	if c.request.err != nil {
-		return nil, c.request.err
-	}
-	own := *c.request.response
-
-	// A busy node would have refused each call, with the same Retry-After.
-	problem := own.problem()
-	if problem != nil && problem.Temporary() {
-		return &own, nil
+	if !c.isAnswered() {
+		return c.request.responseWithoutLine()
 	}
 
-	// Any other fault of the whole request leaves no line. Another call's proof may have caused it, as in a firewall.
+	own := &response{status: http.StatusOK, header: c.header, isLine: true}
 	if own.decoded.UnmarshalJSON(c.result) != nil {
 		return nil, errSendSeparately
 	}
 
-	problem = own.decoded.Problem
+	problem := own.decoded.Problem
 	if problem == nil {
-		return &own, nil
+		return own, nil
 	}
 	if problem.Temporary() {
 		return nil, errSendSeparately // a line has no Retry-After
 	}
 
-	id := own.header.Get(wire.HeaderRequestID)
-	if id != "" {
+	if id := own.header.Get(wire.HeaderRequestID); id != "" {
 		problem.Instance = "urn:bizra:request:" + id
 	}
-	return &own, nil
+	return own, nil
+}
+
+// responseWithoutLine is [sharedCall.ownResponse] after the request has ended without a line for the call.
+func (s *sharedRequest) responseWithoutLine() (*response, error) {
+	if s.err != nil {
+		return nil, s.err
+	}
+
+	// A busy node would have refused each call, with the same Retry-After.
+	own := *s.response
+	if problem := own.problem(); problem != nil && problem.Temporary() {
+		return &own, nil
+	}
+
+	// Another call's proof may have caused any other fault of the whole request, as in a firewall.
+	return nil, errSendSeparately
 }

@@ -119,7 +119,7 @@ func (c *Client) postProof(ctx context.Context, req request, envelope []byte) (*
 // a [Chain] to distinguish these cases.
 //
 // On error, SubmitAll also returns the outcomes of earlier requests, and it is safe to resubmit all envelopes. It
-// returns the same errors as [Client.Submit].
+// returns the same errors as [Client.Submit], and a single envelope shares a request in the same way.
 func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
 	outcomes := make([]wire.ProofResult, 0, len(envelopes))
 	for len(envelopes) > 0 {
@@ -217,7 +217,12 @@ func (c *Client) submitRound(
 
 // postLines posts an NDJSON body of count proofs, and decodes the response, which must have one result for each.
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.ProofResult, error) {
-	resp, err := c.do(ctx, c.proofsRequest(wire.MediaNDJSON, body))
+	r := c.proofsRequest(wire.MediaNDJSON, body)
+	r.canShare = count == 1
+	resp, err := c.do(ctx, r)
+	if err == nil && resp.isLine {
+		return []wire.ProofResult{resp.decoded}, nil
+	}
 	if err == nil {
 		err = resp.checkMediaType(wire.MediaNDJSON)
 	}

@@ -153,6 +153,9 @@ func (c *Conn) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, err
 }
 
+// IgnoresContextValues makes the connection a [client.SharedTransport].
+func (*Conn) IgnoresContextValues() {}
+
 // accessEndedResponse returns the problem response for a key without access. Its code makes a governor deny calls.
 func (c *Conn) accessEndedResponse(request *http.Request, refusal *RefusedError) *http.Response {
 	// This status makes a client try another voter first, because one that lags behind may be wrong.

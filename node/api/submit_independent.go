@@ -1,0 +1,148 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// An SDK puts the proofs of unrelated callers into one request. With [wire.PreferIndependent], each line is a
+// submission of its own, and is answered when it is decided. So none waits for another's analysis, or shares its refusal.
+
+// resultsGatherMax is how long a result waits for others, to share a write with them.
+const resultsGatherMax = 2 * time.Millisecond
+
+// independentBatch is a request whose lines are being decided.
+type independentBatch struct {
+	server  *Server
+	request *http.Request
+	waits   bool // for attestation
+
+	results   []ProofResult
+	decided   chan int // the index of each line, once its result is set
+	remaining int      // lines that are not answered yet
+}
+
+// submitIndependently starts to submit the lines of a small body. Its reply streams their results.
+func (s *Server) submitIndependently(r *http.Request, waits bool) (*reply, error) {
+	body, release, err := s.readBody(r, wire.IndependentBytesMax)
+	if err != nil {
+		return nil, err
+	}
+	defer release() // a body of this size reserves nothing
+
+	r, lines, results, err := s.checkLines(r, body)
+	if err != nil {
+		return nil, err
+	}
+	releaseSlot, err := s.requests.acquire(r.Context(), 1)
+	if err != nil {
+		return nil, err
+	}
+
+	batch := &independentBatch{
+		server: s, request: r, waits: waits, results: results, decided: make(chan int, len(lines)), remaining: len(lines),
+	}
+	ctx, cancel := progress.WithTimeout(r.Context(), requestTimeout)
+
+	var submitting sync.WaitGroup
+	for i, line := range lines {
+		submitting.Go(func() { batch.decide(ctx, i, line) })
+	}
+	go func() {
+		submitting.Wait()
+		cancel()
+		releaseSlot()
+	}()
+
+	rep := &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: batch.nextLines(), applied: -1}
+	rep.header = map[string]string{wire.HeaderPreferenceApplied: wire.PreferIndependent}
+	if batch.remaining > 0 {
+		rep.stream = batch.stream
+	}
+	return rep, nil
+}
+
+// decide submits a line, unless its checks have failed.
+func (b *independentBatch) decide(ctx context.Context, index int, line []byte) {
+	result := &b.results[index]
+	defer func() {
+		// The handler recovers only on its own goroutine.
+		if cause := recover(); cause != nil {
+			b.server.metrics.panics.Inc()
+			result.Err = internalFailure(fmt.Errorf("panic: %v", cause))
+		}
+		b.decided <- index
+	}()
+
+	if result.Err != nil {
+		return
+	}
+	decided, err := b.server.submitToBackend(ctx, [][]byte{line})
+	if result.Err = err; err == nil {
+		*result = decided[0]
+	}
+}
+
+// nextLines waits for at least one result, and returns each as the line [INDEX,RESULT].
+func (b *independentBatch) nextLines() []byte {
+	indexes := b.gather()
+	b.remaining -= len(indexes)
+
+	results := make([]ProofResult, len(indexes))
+	for i, index := range indexes {
+		results[i] = b.results[index]
+	}
+
+	ctx := b.request.Context()
+	if b.waits {
+		b.server.awaitAttested(ctx, results)
+	}
+
+	lines := bytes.NewBuffer(make([]byte, 0, len(results)*receiptTypicalBytes))
+	packed := prefers(b.request, wire.PreferPacked)
+	for i, result := range results {
+		b.server.metrics.observeProof(result)
+		fmt.Fprintf(lines, "[%d,", indexes[i])
+		b.server.writeResultLine(ctx, lines, b.server.inPublicForm(result), packed)
+		lines.Truncate(lines.Len() - len("\n"))
+		lines.WriteString("]\n")
+	}
+	return lines.Bytes()
+}
+
+// gather returns the next line that is decided, and those that follow it at once.
+func (b *independentBatch) gather() []int {
+	indexes := []int{<-b.decided}
+	timeout := time.NewTimer(resultsGatherMax)
+	defer timeout.Stop()
+
+	for len(indexes) < b.remaining {
+		select {
+		case index := <-b.decided:
+			indexes = append(indexes, index)
+		case <-timeout.C:
+			for range len(b.decided) {
+				indexes = append(indexes, <-b.decided)
+			}
+			return indexes
+		}
+	}
+	return indexes
+}
+
+// stream writes the remaining results. After an error, the client lacks some, and sends those proofs again.
+func (b *independentBatch) stream(to io.Writer, flush func() error) {
+	for b.remaining > 0 && flush() == nil {
+		if _, err := to.Write(b.nextLines()); err != nil {
+			return
+		}
+	}
+}
