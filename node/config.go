@@ -121,7 +121,7 @@ func (c Config) withDefaults() Config {
 		c.Memo.OpenEntries = follow.NewEntryParser()
 	}
 	if c.Memo.OpenStatement == nil {
-		c.Memo.OpenStatement = attest.Open
+		c.Memo.OpenStatement = attest.NewOpener()
 	}
 	return c
 }

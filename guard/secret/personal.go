@@ -78,8 +78,15 @@ func IsContactList(text string) bool {
 		return false
 	}
 	n := numbers()
-	return len(n.mail.FindAllString(text, 2)) > 1 && len(n.contact.FindAllString(text, 2)) > 1 &&
-		n.concern.MatchString(text)
+
+	// Code has many decorators and few addresses, and the pattern is slow on a long text.
+	addresses := 0
+	for word := range strings.FieldsSeq(text) {
+		if addresses < 2 && strings.IndexByte(word, '@') > 0 {
+			addresses += len(n.mail.FindAllString(word, 2))
+		}
+	}
+	return addresses > 1 && len(n.contact.FindAllString(text, 2)) > 1 && n.concern.MatchString(text)
 }
 
 // HasPersonalID reports whether a text contains a valid number of a payment card, a bank account or a person (United

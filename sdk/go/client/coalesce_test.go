@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptrace"
 	"slices"
@@ -323,4 +324,55 @@ func TestSharedRequest_SkippedForTraceTokenOrCustomTransport(t *testing.T) {
 			c.Wait()
 		})
 	}
+}
+
+// replyIndependently is a node that answers each line of a shared request when it is decided. A slow one takes a minute.
+func replyIndependently(n int, r *http.Request, body string) (*http.Response, error) {
+	if !slices.Contains(r.Header.Values(wire.HeaderPrefer), wire.PreferIndependent) {
+		return replyByName(n, r, body)
+	}
+
+	lines, to := io.Pipe()
+	go func() {
+		var deciding sync.WaitGroup
+		for i, proof := range strings.Fields(body) {
+			deciding.Go(func() {
+				if proof == "slow" {
+					_ = periodic.Sleep(r.Context(), time.Minute)
+				}
+				_, _, text := decideByName(proof)
+				fmt.Fprintf(to, "[%d,%s]\n", i, text)
+			})
+		}
+		deciding.Wait()
+		_ = to.Close()
+	}()
+
+	response := newResponse(200, wire.MediaNDJSON, "", wire.HeaderPreferenceApplied, wire.PreferIndependent)
+	response.Body = lines
+	return response, nil
+}
+
+func TestSharedRequest_SlowProofDelaysNoOtherCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newConcurrentCallers(t)
+		c.node.reply = replyIndependently
+		ctx, cancel := context.WithCancel(t.Context())
+		defer c.Wait()
+		defer cancel()
+
+		c.startCalls(t.Context(), "first")
+		c.Go(func() { _, _ = c.client.Submit(ctx, []byte("slow")) })
+		synctest.Wait()
+
+		began := time.Now()
+		results, err := c.client.SubmitAll(t.Context(), [][]byte{[]byte("quick")})
+		check.NoError(t, err)
+		check.Equal(t, results[0].Receipt.Digest, "quick")
+
+		// Its own request would have taken a round trip.
+		if took := time.Since(began); took >= roundTrip {
+			t.Errorf("the quick proof took %v, want its line of the shared request at once", took)
+		}
+	})
 }
