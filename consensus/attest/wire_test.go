@@ -252,3 +252,23 @@ func FuzzExchanged(f *testing.F) {
 		}
 	})
 }
+
+func TestOpener_RemembersOnlyVerifiedBytesUnderTheirDocument(t *testing.T) {
+	fed, next := fsmtest.New(4, 1), fsmtest.New(4, 1, fsmtest.Later(2))
+	open := attest.NewOpener()
+	for kind, data := range validMessages(t, fed) {
+		for range 2 {
+			if statement, err := open(data, fed.Document); err != nil || statement.Kind != kind {
+				t.Fatalf("kind %d: %+v, %v", kind, statement, err)
+			}
+		}
+		if _, err := open(data, next.Document); !errors.Is(err, attest.ErrOtherDocument) {
+			t.Errorf("kind %d under the next document: %v", kind, err)
+		}
+
+		data[len(data)-3] ^= 1
+		if _, err := open(data, fed.Document); err == nil {
+			t.Errorf("kind %d is accepted with a changed bit", kind)
+		}
+	}
+}

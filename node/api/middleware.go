@@ -96,7 +96,7 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	}
 
 	// A large download may take long. Extend its deadline while it progresses, and keep checking the credential.
-	if len(rep.body) > recheckChunkBytes {
+	if len(rep.body) > recheckChunkBytes && rep.stream == nil {
 		w = deadlineExtendingWriter{recheckingWriter{w, ctx, sender}}
 	}
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"runtime/debug"
 	"sync"
 	"time"
 
@@ -14,7 +15,8 @@ import (
 )
 
 // An SDK puts the proofs of unrelated callers into one request. With [wire.PreferIndependent], each line is a
-// submission of its own, and is answered when it is decided. So none waits for another's analysis, or shares its refusal.
+// submission of its own, and is answered when it is decided. So none waits for another's analysis, or shares its
+// refusal.
 
 // resultsGatherMax is how long a result waits for others, to share a write with them.
 const resultsGatherMax = 2 * time.Millisecond
@@ -32,6 +34,11 @@ type independentBatch struct {
 
 // submitIndependently starts to submit the lines of a small body. Its reply streams their results.
 func (s *Server) submitIndependently(r *http.Request, waits bool) (*reply, error) {
+	if r.ContentLength > wire.IndependentBytesMax {
+		return nil, failf(http.StatusRequestEntityTooLarge, "A batch of independent lines is limited to %d bytes.",
+			wire.IndependentBytesMax)
+	}
+
 	body, release, err := s.readBody(r, wire.IndependentBytesMax)
 	if err != nil {
 		return nil, err
@@ -48,46 +55,75 @@ func (s *Server) submitIndependently(r *http.Request, waits bool) (*reply, error
 	}
 
 	batch := &independentBatch{
-		server: s, request: r, waits: waits, results: results, decided: make(chan int, len(lines)), remaining: len(lines),
+		server: s, request: r, waits: waits,
+		results: results, decided: make(chan int, len(lines)), remaining: len(lines),
 	}
-	ctx, cancel := progress.WithTimeout(r.Context(), requestTimeout)
-
-	var submitting sync.WaitGroup
-	for i, line := range lines {
-		submitting.Go(func() { batch.decide(ctx, i, line) })
-	}
-	go func() {
-		submitting.Wait()
-		cancel()
-		releaseSlot()
-	}()
+	batch.start(lines, releaseSlot)
 
 	rep := &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: batch.nextLines(), applied: -1}
-	rep.header = map[string]string{wire.HeaderPreferenceApplied: wire.PreferIndependent}
+	rep.header = map[string]string{
+		wire.HeaderPreferenceApplied: wire.PreferIndependent,
+		"X-Accel-Buffering":          "no", // or a proxy would hold each line until the last
+	}
 	if batch.remaining > 0 {
 		rep.stream = batch.stream
 	}
 	return rep, nil
 }
 
-// decide submits a line, unless its checks have failed.
-func (b *independentBatch) decide(ctx context.Context, index int, line []byte) {
+// start decides each line on its own goroutine. It calls releaseSlot when all are committed or refused, so that waiting
+// clients block no other proofs.
+func (b *independentBatch) start(lines [][]byte, releaseSlot func()) {
+	// All lines count as one waiting client. If there are too many of those, the receipts stay committed.
+	releaseWait := func() {}
+	if b.waits {
+		release, err := b.server.waits.acquire(b.request.Context())
+		if b.waits = err == nil; b.waits {
+			releaseWait = release
+		}
+	}
+
+	ctx, cancel := progress.WithTimeout(b.request.Context(), requestTimeout)
+	var submitting, deciding sync.WaitGroup
+	submitting.Add(len(lines))
+	for i, line := range lines {
+		deciding.Go(func() { b.decide(ctx, i, line, sync.OnceFunc(submitting.Done)) })
+	}
+
+	go func() {
+		submitting.Wait()
+		cancel()
+		releaseSlot()
+		deciding.Wait()
+		releaseWait()
+	}()
+}
+
+// decide submits a line, unless its checks have failed, and then calls submitted.
+func (b *independentBatch) decide(ctx context.Context, index int, line []byte, submitted func()) {
 	result := &b.results[index]
 	defer func() {
 		// The handler recovers only on its own goroutine.
 		if cause := recover(); cause != nil {
 			b.server.metrics.panics.Inc()
-			result.Err = internalFailure(fmt.Errorf("panic: %v", cause))
+			*result = ProofResult{Err: internalFailure(fmt.Errorf("panic: %v\n%s", cause, debug.Stack()))}
 		}
+
+		submitted()
+		b.server.metrics.observeProof(*result)
 		b.decided <- index
 	}()
 
-	if result.Err != nil {
-		return
+	if result.Err == nil {
+		decided, err := b.server.submitToBackend(ctx, [][]byte{line})
+		if result.Err = err; err == nil {
+			*result = decided[0]
+		}
 	}
-	decided, err := b.server.submitToBackend(ctx, [][]byte{line})
-	if result.Err = err; err == nil {
-		*result = decided[0]
+
+	submitted()
+	if b.waits {
+		b.server.awaitAttestedInSlot(b.request.Context(), []ProofResult{*result})
 	}
 }
 
@@ -96,22 +132,11 @@ func (b *independentBatch) nextLines() []byte {
 	indexes := b.gather()
 	b.remaining -= len(indexes)
 
-	results := make([]ProofResult, len(indexes))
-	for i, index := range indexes {
-		results[i] = b.results[index]
-	}
-
-	ctx := b.request.Context()
-	if b.waits {
-		b.server.awaitAttested(ctx, results)
-	}
-
-	lines := bytes.NewBuffer(make([]byte, 0, len(results)*receiptTypicalBytes))
+	lines := bytes.NewBuffer(make([]byte, 0, len(indexes)*receiptTypicalBytes))
 	packed := prefers(b.request, wire.PreferPacked)
-	for i, result := range results {
-		b.server.metrics.observeProof(result)
-		fmt.Fprintf(lines, "[%d,", indexes[i])
-		b.server.writeResultLine(ctx, lines, b.server.inPublicForm(result), packed)
+	for _, index := range indexes {
+		fmt.Fprintf(lines, "[%d,", index)
+		b.server.writeResultLine(b.request.Context(), lines, b.server.inPublicForm(b.results[index]), packed)
 		lines.Truncate(lines.Len() - len("\n"))
 		lines.WriteString("]\n")
 	}

@@ -143,6 +143,14 @@ func (s *Server) awaitCertificate(ctx context.Context, size int64) (waited bool)
 // awaitAttested waits until a certificate covers the entries of submitted proofs, and updates their receipts. It
 // returns no error: if the wait fails, the proofs are still committed, and their receipts keep that status.
 func (s *Server) awaitAttested(ctx context.Context, results []ProofResult) {
+	if release, err := s.waits.acquire(ctx); err == nil {
+		defer release()
+		s.awaitAttestedInSlot(ctx, results)
+	}
+}
+
+// awaitAttestedInSlot is [Server.awaitAttested] for a caller that counts as a waiting client already.
+func (s *Server) awaitAttestedInSlot(ctx context.Context, results []ProofResult) {
 	var recorded []*outcome.Receipt
 	var size int64
 	for _, out := range results {
@@ -154,12 +162,6 @@ func (s *Server) awaitAttested(ctx context.Context, results []ProofResult) {
 	if size == 0 {
 		return
 	}
-
-	release, err := s.waits.acquire(ctx)
-	if err != nil {
-		return
-	}
-	defer release()
 
 	waiting, cancel := context.WithTimeout(ctx, submitWaitMax)
 	defer cancel()

@@ -23,8 +23,8 @@ const (
 	PreferPacked = "receipts=packed-1"
 )
 
-// With PreferIndependent, a node decides each line of a batch by itself. It answers in any order, with lines of the form
-// [INDEX,RESULT], and with HeaderPreferenceApplied.
+// With PreferIndependent, a node decides each line of a batch by itself. It answers in any order, with lines of the
+// form [INDEX,RESULT], and with HeaderPreferenceApplied.
 const (
 	PreferIndependent       = "lines=independent"
 	HeaderPreferenceApplied = "Preference-Applied"

@@ -76,7 +76,8 @@ func (t *talker) moveOn(ctx context.Context) error {
 	return t.begin(ctx)
 }
 
-// action returns a call that has not occurred before: its paths are in this project, and a command has a comment.
+// action returns the next call, with its paths in this project, and a comment in a command. So no input occurs twice,
+// if the list is longer than a conversation.
 func (t *talker) action() client.Action {
 	call := t.calls[t.next%len(t.calls)]
 	input := call.MovedTo(t.directories)

@@ -1,6 +1,6 @@
 // Command bench compares a bizra region with an etcd cluster on the same machine, each running as three processes. Runs
 // alternate, so background load affects both systems. Tessera (one process) and another bizra build can also be
-// included. With --finality, it compares four regions with four CometBFT validators, measuring until each operation is
+// included. With --finality, it compares regions with as many CometBFT validators, measuring until each operation is
 // in a certificate or block. The first of those loads have clients in all regions.
 //
 // The region uses the default constitution and receives session transitions. A run fails unless every counted proof was

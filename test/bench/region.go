@@ -158,7 +158,7 @@ func (r *region) openSessions(ctx context.Context, work load, calls workload.Cal
 	agent.Client = r.clients[r.leader]
 	agent.Record = &workload.Record{}
 
-	// The IDs depend only on the client's number, so that the baseline receives the same calls.
+	// The IDs depend only on the client's number, so the baseline receives the same calls unless a round is repeated.
 	ids := sessionIDs(fmt.Sprint(number), work.sessions())
 	walks, err := agent.OpenAll(ctx, ids)
 	if err != nil {

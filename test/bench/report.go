@@ -179,10 +179,10 @@ CPU time is per operation, and also includes "behind": the time until every othe
 "busiest" is the CPU time of the server that used the most, and "cpu" is that of all servers + all clients.
 `
 
-const finalityLegend = `4x1 and 4x3 are four regions of one or three voters, with attachments and the call index.
-Rates and latencies end at finality: three of four regions have signed a certificate, or three of four validators
+const finalityLegend = `4x1, 4x3 and 10x1 are the regions and the voters of each, with attachments and the call index.
+Rates and latencies end at finality: a quorum of regions has signed a certificate, or a quorum of validators
 a block. On both sides, waiting clients send their next request after that, and the others after the acknowledgment.
-In the loads "all regions", each region has a quarter of the clients. In the others, one region has them all.
+In the loads "all regions", the regions share the clients evenly. In the others, one region has them all.
 CometBFT's clients are always spread evenly over its validators.
 `
 

@@ -46,7 +46,7 @@ etcd) ## Compare a region with an etcd cluster, both as real processes; FLAGS=-h
 overload) ## Run four regions at twice their capacity for five minutes
 	region --overload 5m "$@"
 	;;
-finality) ## Compare finality for four regions and four CometBFT validators, with clients in all regions and in one; FLAGS='--only 4x1' uses one voter per region
+finality) ## Compare finality for four or ten regions and as many CometBFT validators, with clients in all regions and in one; FLAGS='--only 4x1' uses one voter per region
 	region --finality --json bin/bench-finality.json "$@"
 	;;
 others) ## Compare a region with etcd and Tessera; FLAGS='--rounds 3' sets the number of rounds

@@ -402,7 +402,7 @@ func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*re
 	defer res.Body.Close()
 
 	limit := cmp.Or(r.bytesMax, responseBytesMax)
-	if r.onLine != nil && res.Header.Get(wire.HeaderPreferenceApplied) == wire.PreferIndependent {
+	if r.onLine != nil && hasIndependentLines(res.Header) {
 		err := readIndependentLines(io.LimitReader(ctx.Reader(res.Body), limit), res.Header, r.onLine)
 		return &response{status: res.StatusCode, header: res.Header}, err
 	}

@@ -29,6 +29,9 @@ const (
 	// A call waits for others for half of the last round trip, within these limits.
 	gatherMin = time.Millisecond
 	gatherMax = 20 * time.Millisecond
+
+	// A node that decides the lines together gets separate requests for this long. It may be upgraded meanwhile.
+	separatePeriod = time.Minute
 )
 
 // errSendSeparately means that a call must send its own request to get its response.
@@ -44,6 +47,8 @@ type coalescer struct {
 	expected  int        // recent peak of active; a request with this many calls is sent at once
 	roundTrip time.Duration
 	gathering *sharedRequest // the request that new calls join; may be nil
+
+	separateUntil time.Time // see [separatePeriod]
 }
 
 // sharedRequest is one request for several calls. coalescer.mu guards the fields above done.
@@ -141,7 +146,7 @@ func (c *coalescer) join(proof []byte) *sharedCall {
 
 	c.active++
 	c.expected = max(c.expected, c.active)
-	if c.active == 1 {
+	if c.active == 1 || time.Now().Before(c.separateUntil) {
 		return nil
 	}
 
@@ -230,22 +235,36 @@ func (c *coalescer) flush() {
 		defer close(shared.done)
 		defer cancel()
 
-		r := c.client.proofsRequest(wire.MediaNDJSON, body)
-		r.onLine = func(header http.Header, index int, result []byte) {
-			if 0 <= index && index < len(calls) && !calls[index].isAnswered() {
-				c.answer(calls[index], header, result)
-			}
-		}
-		shared.response, shared.err = c.timedAttempt(ctx, r)
-
-		// A node of 0.1.0 answers all lines together.
-		if shared.err == nil && shared.response.checkMediaType(wire.MediaNDJSON) == nil {
-			lines := slices.Collect(bytes.Lines(shared.response.body))
-			for i := 0; i < len(lines) && len(lines) == len(calls); i++ {
-				r.onLine(shared.response.header, i, lines[i])
-			}
-		}
+		shared.response, shared.err = c.sendShared(ctx, body, calls)
 	}()
+}
+
+// sendShared sends the proofs of calls in one request, and answers each call whose line arrives.
+func (c *coalescer) sendShared(ctx context.Context, body []byte, calls []*sharedCall) (*response, error) {
+	// The round trip ends at the first line, because the last one may be another agent's slow analysis.
+	sent := time.Now()
+	noteRoundTrip := sync.OnceFunc(func() { c.noteRoundTrip(sent) })
+	defer noteRoundTrip()
+
+	r := c.client.proofsRequest(wire.MediaNDJSON, body)
+	r.onLine = func(header http.Header, index int, result []byte) {
+		noteRoundTrip()
+		if 0 <= index && index < len(calls) && !calls[index].isAnswered() {
+			c.answer(calls[index], header, result)
+		}
+	}
+
+	resp, err := c.client.attempt(ctx, c.node, r)
+	if err == nil && resp.status == http.StatusOK && !hasIndependentLines(resp.header) {
+		c.mu.Lock()
+		c.separateUntil = time.Now().Add(separatePeriod)
+		c.mu.Unlock()
+	}
+	return resp, err
+}
+
+func hasIndependentLines(header http.Header) bool {
+	return header.Get(wire.HeaderPreferenceApplied) == wire.PreferIndependent
 }
 
 // answer gives a call its line. From then on, it no longer keeps the request alive.
@@ -289,18 +308,20 @@ func readIndependentLines(body io.Reader, header http.Header, onLine func(http.H
 	}
 }
 
-// timedAttempt sends a request, and updates the round-trip time and the expected number of calls, which determine how
-// long the next request gathers.
+// timedAttempt sends a call's own request.
 func (c *coalescer) timedAttempt(ctx context.Context, r request) (*response, error) {
-	sent := time.Now()
-	resp, err := c.client.attempt(ctx, c.node, r)
+	defer c.noteRoundTrip(time.Now())
+	return c.client.attempt(ctx, c.node, r)
+}
 
+// noteRoundTrip updates the round-trip time and the expected number of calls, which determine how long the next request
+// gathers.
+func (c *coalescer) noteRoundTrip(sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	c.roundTrip = time.Since(sent)
 	c.expected = max(c.active, c.expected*3/4) // it falls slowly, because some callers are between two calls
-	return resp, err
 }
 
 // ownResponse returns what a request with only this call's proof would have returned, or [errSendSeparately].
@@ -314,16 +335,9 @@ func (c *sharedCall) ownResponse() (*response, error) {
 		return nil, errSendSeparately
 	}
 
-	problem := own.decoded.Problem
-	if problem == nil {
-		return own, nil
-	}
-	if problem.Temporary() {
-		return nil, errSendSeparately // a line has no Retry-After
-	}
-
-	if id := own.header.Get(wire.HeaderRequestID); id != "" {
-		problem.Instance = "urn:bizra:request:" + id
+	// After a temporary problem, the call pauses and tries the next node, with a request of its own.
+	if id := own.header.Get(wire.HeaderRequestID); id != "" && own.decoded.Problem != nil {
+		own.decoded.Problem.Instance = "urn:bizra:request:" + id
 	}
 	return own, nil
 }

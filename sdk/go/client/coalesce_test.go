@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,11 +67,12 @@ func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 	}
 
 	var lines strings.Builder
-	for proof := range strings.Lines(body) {
+	for i, proof := range slices.Collect(strings.Lines(body)) {
 		_, _, text := decideByName(proof)
-		fmt.Fprintln(&lines, text)
+		fmt.Fprintf(&lines, "[%d,%s]\n", i, text)
 	}
-	return newResponse(200, wire.MediaNDJSON, lines.String(), wire.HeaderRequestID, "id"), nil
+	return newResponse(200, wire.MediaNDJSON, lines.String(),
+		wire.HeaderRequestID, "id", wire.HeaderPreferenceApplied, wire.PreferIndependent), nil
 }
 
 // concurrentCallers submits proofs concurrently. Its client has a standard transport, so the calls may share requests.
@@ -374,5 +376,26 @@ func TestSharedRequest_SlowProofDelaysNoOtherCall(t *testing.T) {
 		if took := time.Since(began); took >= roundTrip {
 			t.Errorf("the quick proof took %v, want its line of the shared request at once", took)
 		}
+	})
+}
+
+func TestSharedRequest_StopsForNodeThatDecidesLinesTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newConcurrentCallers(t)
+		var shared atomic.Int32
+		c.node.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
+			response, err := replyByName(n, r, body)
+			if r.Header.Get("Content-Type") == wire.MediaNDJSON {
+				shared.Add(1)
+				response.Header.Del(wire.HeaderPreferenceApplied)
+			}
+			return response, err
+		}
+
+		for range 3 {
+			c.startCalls(t.Context(), "a", "b", "c")
+			c.Wait()
+		}
+		check.Equal(t, shared.Load(), int32(1))
 	})
 }
