@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"runtime/debug"
 	"sync"
@@ -127,7 +128,7 @@ func (b *independentBatch) decide(ctx context.Context, index int, line []byte, s
 	}
 }
 
-// nextLines waits for at least one result, and returns each as the line [INDEX,RESULT].
+// nextLines waits for at least one result, and returns each as the line [INDEX,RETRY_AFTER,RESULT].
 func (b *independentBatch) nextLines() []byte {
 	indexes := b.gather()
 	b.remaining -= len(indexes)
@@ -135,8 +136,14 @@ func (b *independentBatch) nextLines() []byte {
 	lines := bytes.NewBuffer(make([]byte, 0, len(indexes)*receiptTypicalBytes))
 	packed := prefers(b.request, wire.PreferPacked)
 	for _, index := range indexes {
-		fmt.Fprintf(lines, "[%d,", index)
-		b.server.writeResultLine(b.request.Context(), lines, b.server.inPublicForm(b.results[index]), packed)
+		result := b.server.inPublicForm(b.results[index])
+		var retryAfter time.Duration
+		if result.Err != nil {
+			retryAfter = toFailure(result.Err).retryAfter
+		}
+
+		fmt.Fprintf(lines, "[%d,%.0f,", index, math.Ceil(retryAfter.Seconds()))
+		b.server.writeResultLine(b.request.Context(), lines, result, packed)
 		lines.Truncate(lines.Len() - len("\n"))
 		lines.WriteString("]\n")
 	}

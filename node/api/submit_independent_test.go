@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
@@ -27,7 +28,7 @@ func TestSubmit_IndependentLineNeitherDelaysNorRefusesOthers(t *testing.T) {
 		case <-analyzed:
 		case <-ctx.Done():
 		}
-		return nil, &api.UnavailableError{Reason: "too slow"}
+		return nil, &api.UnavailableError{Reason: "too slow", RetryAfter: 7 * time.Second}
 	}}
 	s, _ := newServer(t, backend, api.Config{Open: true})
 	node := httptest.NewServer(s.Handler())
@@ -43,12 +44,12 @@ func TestSubmit_IndependentLineNeitherDelaysNorRefusesOthers(t *testing.T) {
 	check.Equal(t, response.Header.Get(wire.HeaderPreferenceApplied), wire.PreferIndependent)
 
 	lines := bufio.NewReader(response.Body)
-	if first := check.Must(lines.ReadString('\n')); !strings.HasPrefix(first, "[1,{") || !strings.Contains(first, `"SUCCESS"`) {
+	if first := check.Must(lines.ReadString('\n')); !strings.HasPrefix(first, "[1,0,{") || !strings.Contains(first, `"SUCCESS"`) {
 		t.Errorf("the first line is %s, want the receipt of the quick proof", first)
 	}
 
 	close(analyzed)
-	if second := check.Must(lines.ReadString('\n')); !strings.HasPrefix(second, "[0,{") || !strings.Contains(second, `"status":503`) {
+	if second := check.Must(lines.ReadString('\n')); !strings.HasPrefix(second, "[0,7,{") || !strings.Contains(second, `"status":503`) {
 		t.Errorf("the second line is %s, want the problem of the slow proof", second)
 	}
 }

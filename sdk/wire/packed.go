@@ -24,7 +24,7 @@ const (
 )
 
 // With PreferIndependent, a node decides each line of a batch by itself. It answers in any order, with lines of the
-// form [INDEX,RESULT], and with HeaderPreferenceApplied.
+// form [INDEX,RETRY_AFTER,RESULT], and with HeaderPreferenceApplied.
 const (
 	PreferIndependent       = "lines=independent"
 	HeaderPreferenceApplied = "Preference-Applied"

@@ -290,7 +290,7 @@ func (c *sharedCall) isAnswered() bool {
 	}
 }
 
-// readIndependentLines calls onLine for each line of the form [INDEX,RESULT].
+// readIndependentLines calls onLine for each line of the form [INDEX,RETRY_AFTER,RESULT].
 func readIndependentLines(body io.Reader, header http.Header, onLine func(http.Header, int, []byte)) error {
 	for lines := bufio.NewReader(body); ; {
 		line, err := lines.ReadBytes('\n')
@@ -301,9 +301,16 @@ func readIndependentLines(body io.Reader, header http.Header, onLine func(http.H
 			return fmt.Errorf("read the results of a shared request: %w", err)
 		}
 
-		number, result, _ := bytes.Cut(bytes.TrimPrefix(line, []byte("[")), []byte(","))
+		number, rest, _ := bytes.Cut(bytes.TrimPrefix(line, []byte("[")), []byte(","))
+		retryAfter, result, _ := bytes.Cut(rest, []byte(","))
+
+		own := header
+		if string(retryAfter) != "0" {
+			own = header.Clone()
+			own.Set("Retry-After", string(retryAfter))
+		}
 		if index, err := strconv.Atoi(string(number)); err == nil {
-			onLine(header, index, bytes.TrimSuffix(result, []byte("]\n")))
+			onLine(own, index, bytes.TrimSuffix(result, []byte("]\n")))
 		}
 	}
 }

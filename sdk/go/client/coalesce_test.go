@@ -69,7 +69,7 @@ func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 	var lines strings.Builder
 	for i, proof := range slices.Collect(strings.Lines(body)) {
 		_, _, text := decideByName(proof)
-		fmt.Fprintf(&lines, "[%d,%s]\n", i, text)
+		fmt.Fprintf(&lines, "[%d,7,%s]\n", i, text)
 	}
 	return newResponse(200, wire.MediaNDJSON, lines.String(),
 		wire.HeaderRequestID, "id", wire.HeaderPreferenceApplied, wire.PreferIndependent), nil
@@ -343,7 +343,7 @@ func replyIndependently(n int, r *http.Request, body string) (*http.Response, er
 					_ = periodic.Sleep(r.Context(), time.Minute)
 				}
 				_, _, text := decideByName(proof)
-				fmt.Fprintf(to, "[%d,%s]\n", i, text)
+				fmt.Fprintf(to, "[%d,0,%s]\n", i, text)
 			})
 		}
 		deciding.Wait()
