@@ -309,8 +309,9 @@ func readIndependentLines(body io.Reader, header http.Header, onLine func(http.H
 			own = header.Clone()
 			own.Set("Retry-After", string(retryAfter))
 		}
-		if index, err := strconv.Atoi(string(number)); err == nil {
-			onLine(own, index, bytes.TrimSuffix(result, []byte("]\n")))
+		result, isWhole := bytes.CutSuffix(result, []byte("]\n"))
+		if index, err := strconv.Atoi(string(number)); err == nil && isWhole {
+			onLine(own, index, result)
 		}
 	}
 }
