@@ -78,18 +78,18 @@ func (c *frameCodec) takePacker() (*packer, error) {
 // packSegment compresses the first size bytes of the reader into a packed segment: a file of zstd frames that can be
 // read one by one, each with frameBytes of input. It does not sync the output.
 func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Reader, size, frameBytes int64) error {
-	p, err := c.takePacker()
+	scratch, err := c.takePacker()
 	if err != nil {
 		return err
 	}
-	defer c.packers.Put(p)
+	defer c.packers.Put(scratch)
 
 	// The frames follow the header, which has the frame size, the offset of each frame, and the end offset.
 	frameCount := (size + frameBytes - 1) / frameBytes
 	offset := (frameCount + 2) * packedNumberBytes
 	header := appendPackedNumber(appendPackedNumber(nil, frameBytes), offset)
 	for remaining := size; remaining > 0; remaining -= frameBytes {
-		plain := p.plain[:min(remaining, frameBytes)]
+		plain := scratch.plain[:min(remaining, frameBytes)]
 		_, err := io.ReadFull(from, plain)
 		if err := errors.Join(err, ctx.Err()); err != nil {
 			return err
@@ -97,16 +97,16 @@ func (c *frameCodec) packSegment(ctx context.Context, to io.WriterAt, from io.Re
 
 		// Decode each frame again. Every node packs the same entries and then deletes the original, so a bug in the
 		// encoder would destroy all copies.
-		p.packed = p.encoder.EncodeAll(plain, p.packed[:0])
-		p.decoded, err = c.decodeFrame(p.decoded, p.packed, int64(len(plain)))
-		if err != nil || !bytes.Equal(p.decoded, plain) {
+		scratch.packed = scratch.encoder.EncodeAll(plain, scratch.packed[:0])
+		scratch.decoded, err = c.decodeFrame(scratch.decoded, scratch.packed, int64(len(plain)))
+		if err != nil || !bytes.Equal(scratch.decoded, plain) {
 			return errors.Join(errors.New("a frame does not decode to what was encoded"), err)
 		}
 
-		if _, err := to.WriteAt(p.packed, offset); err != nil {
+		if _, err := to.WriteAt(scratch.packed, offset); err != nil {
 			return err
 		}
-		offset += int64(len(p.packed))
+		offset += int64(len(scratch.packed))
 		header = appendPackedNumber(header, offset)
 	}
 

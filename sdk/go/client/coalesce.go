@@ -18,8 +18,8 @@ import (
 )
 
 // Concurrent calls that submit one proof each share a request, because a request costs more than several proofs in it.
-// The node decides and answers each line by itself. They share only one attempt, and each call keeps its own retries and
-// pauses in [Client.do].
+// The node decides and answers each line by itself. They share only one attempt, and each call keeps its own retries
+// and pauses in [Client.do].
 
 const (
 	sharedCallsMax     = 64
