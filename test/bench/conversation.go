@@ -41,7 +41,7 @@ func (t *talker) begin(ctx context.Context) (err error) {
 
 	// The first conversations are shorter, so that they do not all end together.
 	if t.conversations == 1 {
-		t.left = 2 + drawn%conversationCalls
+		t.left = 3 + drawn%conversationCalls
 	}
 
 	agent := t.region.agents[drawn%len(t.region.agents)]
