@@ -150,7 +150,7 @@ func (b *independentBatch) nextLines() []byte {
 	return lines.Bytes()
 }
 
-// gather returns the next line that is decided, and those that follow it at once.
+// gather waits for one decided line, and then up to [resultsGatherMax] for more. It returns their indexes.
 func (b *independentBatch) gather() []int {
 	indexes := []int{<-b.decided}
 	timeout := time.NewTimer(resultsGatherMax)

@@ -68,7 +68,7 @@ type sharedCall struct {
 	request *sharedRequest
 	proof   []byte // belongs to the caller, so it is read only while the call waits
 
-	answered chan struct{} // closed when the fields below are set; stays open if the response has no line for it
+	answered chan struct{} // closed when the call's result has arrived in the fields below, which may never happen
 	header   http.Header
 	result   []byte
 }
@@ -267,7 +267,7 @@ func hasIndependentLines(header http.Header) bool {
 	return header.Get(wire.HeaderPreferenceApplied) == wire.PreferIndependent
 }
 
-// answer gives a call its line. From then on, it no longer keeps the request alive.
+// answer gives a call its result, and removes it from the calls that wait for the request.
 func (c *coalescer) answer(call *sharedCall, header http.Header, result []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -295,7 +295,7 @@ func readIndependentLines(body io.Reader, header http.Header, onLine func(http.H
 	for lines := bufio.NewReader(body); ; {
 		line, err := lines.ReadBytes('\n')
 		if errors.Is(err, io.EOF) {
-			return nil // a call without a line sends its own request
+			return nil // each unanswered call then sends its own request
 		}
 		if err != nil {
 			return fmt.Errorf("read the results of a shared request: %w", err)
@@ -350,7 +350,7 @@ func (c *sharedCall) ownResponse() (*response, error) {
 	return own, nil
 }
 
-// responseWithoutLine is [sharedCall.ownResponse] after the request has ended without a line for the call.
+// responseWithoutLine returns the outcome for a call that is still unanswered when the request has ended.
 func (s *sharedRequest) responseWithoutLine() (*response, error) {
 	if s.err != nil {
 		return nil, s.err
