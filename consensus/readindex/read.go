@@ -75,6 +75,8 @@ type Prefix struct {
 	Total int64 // size of the whole ledger
 	Size  int64
 	Root  merkle.Hash // of the first Size entries
+
+	isOwn bool // this node is the leader that reported it, so there is nothing to compare, and Root is not set
 }
 
 // PrefixOf returns the Merkle root of the first size entries of a view's ledger, by which two nodes compare their
@@ -112,6 +114,14 @@ func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
 // checkPrefix returns [ErrLedgerDiffers] unless a view's ledger begins with want, the size and Merkle root that the
 // leader has reported. On a read replica, it also verifies the entries beyond that prefix.
 func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) error {
+	if want.isOwn {
+		size, err := v.Ledger().Size()
+		if err == nil && size < want.Size {
+			return fsm.ErrNoState
+		}
+		return err
+	}
+
 	local, err := PrefixOf(v, want.Size)
 	switch {
 	case err != nil:
@@ -170,7 +180,7 @@ func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err
 }
 
 // CatchUp waits until this node has applied everything that the region acknowledged before the call, and returns the
-// size and Merkle root of the leader's ledger. It does not compare the roots; [Reader.View] does.
+// size of the leader's ledger. On any other node it also returns the Merkle root, which [Reader.View] compares.
 func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 	if err := r.CanCatchUp(); err != nil {
 		return want, err
@@ -216,7 +226,7 @@ func (r *Reader) tryReadIndex(
 	ctx context.Context, leaderHint string, attempts map[peer.ID]int, req *request,
 ) (want Prefix, nextHint string, err error) {
 	if localRaft := r.Raft(); localRaft != nil {
-		want, err = readLocalPrefix(ctx, localRaft, req)
+		want, err = readOwnPrefix(ctx, localRaft, req)
 		if err == nil {
 			return want, "", nil
 		}
@@ -236,6 +246,21 @@ func (r *Reader) tryReadIndex(
 		r.lastResponder.Store(to)
 	}
 	return want, nextHint, err
+}
+
+// readOwnPrefix is like [readLocalPrefix], for the leader's own reads. For the whole ledger it omits the root, which
+// would cost more than most reads.
+func readOwnPrefix(ctx context.Context, leader Raft, req *request) (Prefix, error) {
+	if req.Size > 0 {
+		return readLocalPrefix(ctx, leader, req)
+	}
+
+	var size int64
+	err := leader.Read(ctx, func(s region.StateMachine) (err error) {
+		size, err = fsm.Query(s, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
+		return err
+	})
+	return Prefix{Total: size, Size: size, isOwn: true}, err
 }
 
 // preferredVoter returns the voter that responded last if it is still connected, or else the nearest one, or "". An

@@ -94,6 +94,23 @@ func TestReader_DetectsDivergedReadReplica(t *testing.T) {
 	}
 }
 
+func TestReader_LeaderRefusesShorterState(t *testing.T) {
+	regionState := newLedger(t, "alice", "bob")
+	for own, want := range map[*fsm.Machine]error{regionState: nil, newLedger(t, "alice"): fsm.ErrNoState} {
+		r := &Reader{
+			State: own, Feed: follow.NewFeed(regionState.Size()), Raft: func() Raft { return &fakeRaft{state: regionState} },
+			CanCatchUp: func() error { return nil }, Expect: func(int64) {},
+		}
+		v, err := r.View(t.Context())
+		if err == nil {
+			err = v.Close()
+		}
+		if !errors.Is(err, want) {
+			t.Errorf("with %d of %d entries, View returned %v, want %v", own.Size(), regionState.Size(), err, want)
+		}
+	}
+}
+
 func TestReader_FailsWhileReadReplicaLags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		regionState := newLedger(t, "alice", "bob")

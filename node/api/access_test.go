@@ -135,3 +135,13 @@ func TestAccess_AnonymousGetsNoPageOrStream(t *testing.T) {
 		t.Errorf("Network, after the requests of a stranger: %d %s", w.Code, page)
 	}
 }
+
+func TestPolicy_MinimalHasOnlyHashes(t *testing.T) {
+	s, _ := newServer(t, &fakeBackend{}, api.Config{})
+	for prefer, hasRules := range map[string]bool{"other": true, wire.PreferMinimal: false} {
+		body := doRequest(s, http.MethodGet, "/v1/policy", "", wire.HeaderPrefer, prefer).Body.String()
+		if !strings.Contains(body, `"document_digest"`) || strings.Contains(body, `"constitution"`) != hasRules {
+			t.Errorf("Prefer: %s got %.300s, want the digest, and rules: %v", prefer, body, hasRules)
+		}
+	}
+}

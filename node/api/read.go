@@ -134,7 +134,7 @@ func (s *Server) getPolicy(r *http.Request, a args) (*reply, error) {
 
 	return s.withViewInSlot(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
 		policy, err := v.activePolicy()
-		if err == nil && authErr != nil {
+		if err == nil && (authErr != nil || prefers(r, wire.PreferMinimal)) {
 			policy.Constitution = nil
 			policy.RegionRules = nil
 		}

@@ -166,7 +166,8 @@ func (s *Server) proofRoutes() []route {
 		in:   inHeader,
 		name: wire.HeaderPrefer,
 		description: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string; " +
-			"with `" + wire.PreferIndependent + "`, each line of a batch is decided and answered by itself",
+			"with `" + wire.PreferIndependent + "`, each line of a batch is decided by itself, " +
+			"and answered with a line [INDEX,RETRY_AFTER,RESULT]",
 	}, {
 		in:          inQuery,
 		name:        waitParam,
@@ -334,7 +335,9 @@ func (s *Server) ruleRoutes() []route {
 	adopt.returnsReceipt = true
 	return []route{
 		get(auth.Anonymous, "/v1/policy", "Get the policy_hash to sign; agents also get the active constitution",
-			&wire.Policy{}, s.getPolicy, consistency()),
+			&wire.Policy{}, s.getPolicy, consistency(), param{
+				in: inHeader, name: wire.HeaderPrefer, description: "with `" + wire.PreferMinimal + "`, only the hashes",
+			}),
 		viewRoute(s, auth.Agent, "/v1/federation", "Get the active federation document", getFederation),
 		localRoute(s, auth.Agent, "/v1/federation/status",
 			"Get the proposed federation documents and the regions' progress toward adopting one",

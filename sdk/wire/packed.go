@@ -23,6 +23,9 @@ const (
 	PreferPacked = "receipts=packed-1"
 )
 
+// PreferMinimal asks GET /v1/policy for the hashes without the rules.
+const PreferMinimal = "return=minimal"
+
 // With PreferIndependent, a node decides each line of a batch by itself. It answers in any order, with lines of the
 // form [INDEX,RETRY_AFTER,RESULT], and with HeaderPreferenceApplied.
 const (

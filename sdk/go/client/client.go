@@ -151,6 +151,7 @@ type Client struct {
 	nodes       []endpoint
 	preferred   atomic.Uint32 // index of the node to try first
 	generations generationTracker
+	lastContext atomic.Pointer[Context] // of [Client.signingContext]; never one without the constitution
 
 	mu         sync.Mutex // guards coalescers
 	coalescers map[*endpoint]*coalescer
@@ -243,17 +244,17 @@ func (c *Client) backoff(retries int) time.Duration {
 
 // request describes an HTTP request, independently of the node that receives it.
 type request struct {
-	method        string // "" means GET
-	path          string
-	query         url.Values
-	contentType   string
-	accept        string
-	body          []byte
-	token         string // reader token; may be ""
-	bytesMax      int64  // limit for the response; 0 means responseBytesMax
-	isTile        bool
-	acceptsPacked bool // the response may have packed receipts
-	canShare      bool // the body is one proof, which may share a request with other calls
+	method      string // "" means GET
+	path        string
+	query       url.Values
+	contentType string
+	accept      string
+	body        []byte
+	token       string // reader token; may be ""
+	bytesMax    int64  // limit for the response; 0 means responseBytesMax
+	isTile      bool
+	prefer      string // value of the header Prefer
+	canShare    bool   // the body is one proof, which may share a request with other calls
 
 	// onLine asks for independent lines. If the node agrees, it gets each result when it arrives, and the response has
 	// no body.
@@ -362,8 +363,8 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	if r.contentType != "" {
 		req.Header.Set("Content-Type", r.contentType)
 	}
-	if r.acceptsPacked {
-		req.Header.Set(wire.HeaderPrefer, wire.PreferPacked)
+	if r.prefer != "" {
+		req.Header.Set(wire.HeaderPrefer, r.prefer)
 	}
 	if r.onLine != nil {
 		req.Header.Add(wire.HeaderPrefer, wire.PreferIndependent)

@@ -447,3 +447,30 @@ func TestPolicy_ProvesKeysUntilConstitutionIsShown(t *testing.T) {
 		t.Errorf("got the constitution %q after %d requests", policy.Constitution, len(node.requests))
 	}
 }
+
+func TestComplete_ReadsEachConstitutionOnce(t *testing.T) {
+	active, fullReads := "", 0
+	node := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
+		policy := fmt.Sprintf(`{"region":"a","policy_hash":%q,"document_digest":%[1]q`, active)
+		if r.Header.Get(wire.HeaderPrefer) != wire.PreferMinimal {
+			policy += `,"constitution":{}`
+			fullReads++
+		}
+		return newResponse(http.StatusOK, wire.MediaJSON, policy+"}"), nil
+	}}
+	c := newClient(t, node, client.Config{})
+	sender := client.Sender{Key: check.Must(pci.GenerateKey()), AgentID: "alice"}
+
+	for _, digit := range []string{"1", "1", "2", "2", "2"} {
+		active = strings.Repeat(digit, 64)
+		data := check.Must(pci.FromGo(map[string]any{"session": "s"}))
+		open := &client.Payload{Action: "session.open", Data: data}
+		proof := check.Must(c.Complete(t.Context(), open, sender))
+		if got := proof.Envelope.Payload.PolicyHash; got != active {
+			t.Errorf("the proof names policy %s, want %s", got, active)
+		}
+	}
+	if fullReads != 2 {
+		t.Errorf("two constitutions were read %d times", fullReads)
+	}
+}

@@ -326,8 +326,18 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 }
 
 // signingContext is like [Client.Context], but if the region withholds the constitution, it asks again with the
-// sender's key.
+// sender's key. Every session needs a context, so it reads a constitution only once.
 func (c *Client) signingContext(ctx context.Context, sender Sender) (Context, error) {
+	if last := c.lastContext.Load(); last != nil {
+		active, err := c.readPolicyHashes(ctx)
+		if err != nil {
+			return Context{}, err
+		}
+		if active.Region == last.Region && active.DocumentDigest == last.Document {
+			return *last, nil
+		}
+	}
+
 	policy, err := c.Policy(ctx)
 	if err == nil && len(policy.Constitution) == 0 && sender.Key != nil {
 		policy, err = c.readPolicyWithKeys(ctx, policy, sender.Key)
@@ -335,7 +345,12 @@ func (c *Client) signingContext(ctx context.Context, sender Sender) (Context, er
 	if err != nil {
 		return Context{}, err
 	}
-	return policy.Context()
+
+	known, err := policy.Context()
+	if err == nil && !known.isWithheld {
+		c.lastContext.Store(&known)
+	}
+	return known, err
 }
 
 // ErrNoConstitution indicates that the region gave only the hash of its constitution.

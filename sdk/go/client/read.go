@@ -22,13 +22,18 @@ import (
 
 // get requests a JSON document. With [Config.Stale], the node responds from its own state, which may be behind.
 func get[T any](ctx context.Context, c *Client, what, path string, query url.Values) (*T, error) {
+	return read[T](ctx, c, what, request{path: path, query: c.withConsistency(query)})
+}
+
+// withConsistency adds [Config.Stale] to a query, which may be nil.
+func (c *Client) withConsistency(query url.Values) url.Values {
 	if c.cfg.Stale {
 		if query == nil {
 			query = url.Values{}
 		}
 		query.Set("consistency", "stale")
 	}
-	return read[T](ctx, c, what, request{path: path, query: query})
+	return query
 }
 
 // read requests a JSON document. It ignores [Config.Stale], for routes without a consistency parameter. The result is
@@ -197,6 +202,12 @@ func (c *Client) readPolicyWithKeys(ctx context.Context, policy *Policy, keys ..
 
 func (c *Client) readPolicy(ctx context.Context) (*Policy, error) {
 	return get[Policy](ctx, c, "read policy", "/v1/policy", nil)
+}
+
+// readPolicyHashes reads the policy without its rules.
+func (c *Client) readPolicyHashes(ctx context.Context) (*Policy, error) {
+	hashesOnly := request{path: "/v1/policy", query: c.withConsistency(nil), prefer: wire.PreferMinimal}
+	return read[Policy](ctx, c, "read policy", hashesOnly)
 }
 
 // Federation returns the active federation document.

@@ -39,7 +39,7 @@ func (c *Client) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt,
 
 // proofsRequest returns the request that submits body, which is one proof as JSON or several as NDJSON.
 func (c *Client) proofsRequest(media string, body []byte) request {
-	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, acceptsPacked: true}
+	r := request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, prefer: wire.PreferPacked}
 	if c.cfg.WaitAttested {
 		r.query = query("wait", outcome.FinalityAttested)
 	}
