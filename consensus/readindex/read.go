@@ -197,7 +197,8 @@ func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
 }
 
 // readIndex returns the size of the leader's ledger and the Merkle root of its first size entries, or of all if size is
-// 0, as a linearizable read. It retries for leaderTimeout, and then returns [ErrNoLeader].
+// 0, as a linearizable read. On the leader, see [readOwnPrefix]. It retries for leaderTimeout, and then returns
+// [ErrNoLeader].
 func (r *Reader) readIndex(ctx context.Context, size int64) (want Prefix, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()

@@ -451,7 +451,7 @@ func TestPolicy_ProvesKeysUntilConstitutionIsShown(t *testing.T) {
 func TestComplete_ReadsEachConstitutionOnce(t *testing.T) {
 	active, fullReads := "", 0
 	node := &fakeTransport{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
-		policy := fmt.Sprintf(`{"region":"a","policy_hash":%q,"document_digest":%[1]q`, active)
+		policy := fmt.Sprintf(`{"region":"a","policy_hash":%q,"document_digest":%q`, strings.Repeat("0", 64), active)
 		if r.Header.Get(wire.HeaderPrefer) != wire.PreferMinimal {
 			policy += `,"constitution":{}`
 			fullReads++
@@ -466,11 +466,11 @@ func TestComplete_ReadsEachConstitutionOnce(t *testing.T) {
 		data := check.Must(pci.FromGo(map[string]any{"session": "s"}))
 		open := &client.Payload{Action: "session.open", Data: data}
 		proof := check.Must(c.Complete(t.Context(), open, sender))
-		if got := proof.Envelope.Payload.PolicyHash; got != active {
-			t.Errorf("the proof names policy %s, want %s", got, active)
+		if got := proof.Envelope.Payload.StateHash; got != active {
+			t.Errorf("the proof names document %s, want %s", got, active)
 		}
 	}
 	if fullReads != 2 {
-		t.Errorf("two constitutions were read %d times", fullReads)
+		t.Errorf("the constitutions of two documents were read %d times", fullReads)
 	}
 }

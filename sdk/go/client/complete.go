@@ -41,7 +41,7 @@ type Sender struct {
 	Directories Directories
 	// Effects derives the effects of a call that declares none. It may return nil. The Effects function in package
 	// sdk/go/localanalysis also inspects the local disk, which the region cannot see. Effects is required for private
-	// shell commands; see [Payload.WithEffects].
+	// shell commands; see [Payload.WithEffects]. It must not change labels or tools, which a client's sessions share.
 	Effects func(
 		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
 	) ([]effect.Effect, error)
@@ -333,7 +333,8 @@ func (c *Client) signingContext(ctx context.Context, sender Sender) (Context, er
 		if err != nil {
 			return Context{}, err
 		}
-		if active.Region == last.Region && active.DocumentDigest == last.Document {
+		isSameDocument := active.DocumentDigest == last.Document && active.PolicyHash == last.PolicyHash
+		if isSameDocument && active.Region == last.Region {
 			return *last, nil
 		}
 	}
