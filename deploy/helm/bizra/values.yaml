@@ -67,7 +67,7 @@ accessSecret: ""
 settings: {}
 
 storage:
-  size: 50Gi # a million proofs use about 2.4 GB; see docs/cluster/kubernetes.md to resize later
+  size: 50Gi # see docs/design/performance.md#disk-space for an estimate, and docs/cluster/kubernetes.md to resize later
   className: ""
 
 resources:
