@@ -153,7 +153,7 @@ func (m *Machine) activateDocument(logTime int64) error {
 // ([Machine.OfferDocument]), [Config.Document], and the node's configured document.
 //
 // Raft commands must not use it, because the result differs between nodes. They carry their own document instead
-// (decision 0010).
+// (docs/design/reasons.md#a-document-travels-beside-its-proof).
 func (m *Machine) lookupDocument(digest [32]byte) ([]byte, bool) {
 	if m.offeredDocument != nil && m.offeredDigest == digest {
 		return m.offeredDocument, true

@@ -21,7 +21,7 @@ import (
 // set back. The state therefore has a timestamp floor: the latest timestamp of such a proof. There is one floor for
 // each constitution, because a proof passes only under the one that it references. If wrong clocks have raised the
 // floor above the real time, operators adopt a constitution that was never active. No old proof passes under that one,
-// at any time. See decision 0033.
+// at any time. See docs/design/reasons.md#execution-has-a-horizon.
 
 const (
 	// expiredDaysMax limits the days that one proof expires. It bounds the work after history_days was lowered, or the

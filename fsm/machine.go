@@ -372,7 +372,8 @@ func (m *Machine) Apply(cmds []Command) ([]Result, error) {
 
 	results := make([]Result, len(cmds))
 	for i := range cmds {
-		// After a restart, Raft replays entries that the store may already contain (decision 0002).
+		// After a restart, Raft replays entries that the store may already contain
+		// (docs/design/reasons.md#only-the-raft-log-is-synced).
 		if cmds[i].Index <= m.meta.Index {
 			results[i] = Result{Skipped: true, Size: m.log.Size()}
 			continue

@@ -337,7 +337,7 @@ func (m *Machine) validateProof(eval *evaluation) (err error) {
 	}
 
 	// The timestamp is compared with the leader's clock, not with the ledger's monotonic log time, which stays ahead
-	// after wrong clocks are corrected (decision 0021).
+	// after wrong clocks are corrected (docs/design/reasons.md#log-time-and-the-clock).
 	if err := env.CheckTime(eval.now.ClockMillis, m.thresholds); err != nil {
 		return err
 	}

@@ -67,7 +67,7 @@ func (m *Machine) replayEntry(recorded *entry.Entry, data []byte) (err error) {
 	}
 
 	// Log time, the ledger's monotonic clock, follows from the previous entry and the leader's clock. So check it
-	// instead of trusting the entry (decision 0021).
+	// instead of trusting the entry (docs/design/reasons.md#log-time-and-the-clock).
 	m.leaderClock = recorded.ClockMillis()
 	if t := m.head.nextTime(m.leaderClock).LogMillis; t != recorded.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock (%d) implies %d",

@@ -14,11 +14,11 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// activityMap tracks which session records are current (decision 0025). It has a bit for each entry of the ledger,
-// which is set if the entry is the latest one that changed its session. The entry has the hash of the session's record,
-// so the map and the ledger together commit to the state of every session. A step costs one set bit and one cleared
-// bit, however many sessions there are. The root of the map is that of an RFC 6962 tree over its chunks. The bits
-// before the horizon are zero.
+// activityMap tracks which session records are current (docs/design/reasons.md#the-ledger-commits-to-the-sessions). It
+// has a bit for each entry of the ledger, which is set if the entry is the latest one that changed its session. The
+// entry has the hash of the session's record, so the map and the ledger together commit to the state of every session.
+// A step costs one set bit and one cleared bit, however many sessions there are. The root of the map is that of an
+// RFC 6962 tree over its chunks. The bits before the horizon are zero.
 type activityMap struct {
 	firstChunk int // number of chunks[0]; hashes[level] begins at firstChunk>>level
 	chunks     []activityChunk

@@ -13,7 +13,8 @@ import (
 )
 
 // mirrorsAreStandbys reports whether this node's mirrors catch up only periodically, instead of following their regions
-// live. That applies to all but the leader in a large federation (decision 0015).
+// live. That applies to all but the leader in a large federation
+// (docs/design/reasons.md#mirrors-stand-by-in-large-federations).
 func (n *Node) mirrorsAreStandbys() bool {
 	return !n.voter.isLeader() && follow.UsesStandbys(len(n.Document().Regions))
 }

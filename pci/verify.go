@@ -15,7 +15,7 @@ const cachedKeysMax = 1024
 // zip215Options returns the verification rules of ZIP-215: points may be of small order or have a non-canonical
 // encoding, s must be below the group order, and the equation is multiplied by the cofactor. These rules make single
 // and batch verification agree. Otherwise, regions could disagree about a signature, and their ledgers would diverge
-// (docs/spec/decisions/0005).
+// (docs/design/reasons.md#signatures-follow-zip-215).
 func zip215Options() *ed25519.Options {
 	return &ed25519.Options{Verify: ed25519.VerifyOptionsZIP_215}
 }

@@ -25,7 +25,8 @@ const (
 var ErrReleased = errors.New("the attachments of the Raft entry were released")
 
 // Log is a Raft log store whose entries carry attachments in their extensions. It keeps them out of the underlying log,
-// where they could not be erased (docs/spec/decisions/0024). An attachment goes through three steps:
+// where they could not be erased (docs/design/reasons.md#attachments-are-beside-the-ledger). An attachment goes through
+// three steps:
 //
 //  1. [Log.StoreLogs] stages it in a synced file. The underlying log gets only its location.
 //  2. [Log.Apply] copies it to Attachments if its proof got a ledger entry. That copy is not synced; see [Log.Restore].

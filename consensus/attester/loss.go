@@ -62,7 +62,7 @@ type LossConfig struct {
 
 // LossDetector detects that a whole region is running from older copies of its disks. Such a region has forgotten
 // entries, checkpoints and locks. It would acknowledge new proofs in place of attested ones, and so sign evidence
-// against itself (decision 0040).
+// against itself (docs/design/reasons.md#an-old-disk-is-remembered).
 //
 // The rule is that a voter accepts and signs nothing while it has a verified certificate of its region that its ledger
 // does not contain. On a voter that only lags, that soon ends. If it still holds after the voter has caught up with its

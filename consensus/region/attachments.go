@@ -21,7 +21,7 @@ import (
 )
 
 // attachmentLog adapts an [attachmentstore.Log] to [LogBacking]. Attachments travel in the Raft entry of their proofs,
-// but the state machine never sees them (docs/spec/decisions/0024).
+// but the state machine never sees them (docs/design/reasons.md#attachments-are-beside-the-ledger).
 type attachmentLog struct {
 	*attachmentstore.Log
 	raft.StableStore

@@ -14,7 +14,8 @@ import (
 )
 
 // A voter without its Raft store has forgotten its votes and its log. Under its old ID, it could help to elect a leader
-// that lacks acknowledged proofs (docs/spec/decisions/0007). Marker files distinguish that case from a first start:
+// that lacks acknowledged proofs (docs/design/reasons.md#a-wiped-voter-must-be-replaced). Marker files distinguish that
+// case from a first start:
 //   - "bootstrap" is created with the data directory. When all bootstrap voters are running, and none has commands in
 //     its log, each writes the first entry of its log and deletes the file. Only after that may it vote.
 //   - "added" is created by StartAsAdded, for a node with a new ID that joins a running region. It is deleted as soon
@@ -349,7 +350,7 @@ func (r *Region) awaitBootstrapVoters(ctx context.Context, minPhase Phase) error
 			case peer.Phase == PhaseHasCommands && minPhase == PhaseBootstrap:
 				// No command is proposed until every bootstrap voter has bootstrapped, so this one has done so before.
 				// Its data directory was restored or recreated, and has forgotten its votes
-				// (docs/spec/decisions/0007).
+				// (docs/design/reasons.md#a-wiped-voter-must-be-replaced).
 				return &ClaimError{By: id, Err: fmt.Errorf(
 					"%w: voter %s has proofs in its log, but this data directory has none. If its disk was lost, "+
 						"replace the voter with `bizra invite voter --replace NAME`",

@@ -180,7 +180,8 @@ func (r *Region) updateProposalGate(ctx context.Context) bool {
 func (r *Region) bootstrapLedger(ctx context.Context) {
 	for r.replica.ledgerSize.Load() == 0 && ctx.Err() == nil {
 		// Wait until every bootstrap voter has finished its first start. A voter that later finds itself at its first
-		// start, while the region has commands, then knows that its disk is an old copy (docs/spec/decisions/0007).
+		// start, while the region has commands, then knows that its disk is an old copy
+		// (docs/design/reasons.md#a-wiped-voter-must-be-replaced).
 		err := r.awaitBootstrapVoters(ctx, PhaseStarted)
 		if err == nil {
 			err = r.checkClock(ctx)

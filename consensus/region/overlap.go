@@ -10,7 +10,8 @@ import (
 )
 
 // overlappedLog lets a leader send entries to the other voters while it is still writing them to its own disk
-// (docs/spec/decisions/0016). To Raft, a write appears to complete immediately. Two rules make that safe:
+// (docs/design/reasons.md#a-leader-sends-while-it-writes). To Raft, a write appears to complete immediately. Two rules
+// make that safe:
 //   - Raft sees another voter's acknowledgment only after the entries are on this disk too ([awaitLocalWrite]). A
 //     leader without other voters needs no acknowledgment, and does not overlap.
 //   - A deposed leader cannot read an entry before it is on its disk ([logStore.GetLog]), so it acknowledges no entry

@@ -40,7 +40,7 @@ type LogBacking interface {
 }
 
 // raftLog is the Raft store on disk. The entries are in a write-ahead log, which syncs once per append. The term and
-// the vote are in bolt, which syncs twice per write (docs/spec/decisions/0017).
+// the vote are in bolt, which syncs twice per write (docs/design/reasons.md#only-the-raft-log-is-synced).
 type raftLog struct {
 	*walLog
 	*voteStore
@@ -182,7 +182,8 @@ func classifyDamage(path string, read func() error) (err error) {
 	wrongFiles := errors.Is(err, fs.ErrExist) || errors.Is(err, fs.ErrNotExist)
 	isClosed := errors.Is(err, wal.ErrClosed) || errors.Is(err, fs.ErrClosed) // a read may overlap with a compaction
 
-	// Other system errors, such as a full disk, must not reject the data directory (docs/spec/decisions/0040).
+	// Other system errors, such as a full disk, must not reject the data directory
+	// (docs/design/reasons.md#an-old-disk-is-remembered).
 	switch {
 	case err == nil, errors.Is(err, raft.ErrLogNotFound), isClosed, isSystemError(err) && !wrongFiles:
 		return err

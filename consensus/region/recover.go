@@ -14,9 +14,10 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// A region that has lost most of its disks can continue from one of them (docs/spec/decisions/0022). The surviving
-// voter creates a snapshot of its own state, with a Raft configuration that lists only itself. It installs that like a
-// snapshot from another voter (snapshot_swap.go). A crash therefore leaves the region either unchanged or recovered.
+// A region that has lost most of its disks can continue from one of them
+// (docs/design/reasons.md#a-recovered-region-gets-new-keys). The surviving voter creates a snapshot of its own state,
+// with a Raft configuration that lists only itself. It installs that like a snapshot from another voter
+// (snapshot_swap.go). A crash therefore leaves the region either unchanged or recovered.
 
 // Recovery turns the data directory of a stopped voter or read replica into that of its region's only voter. The caller
 // builds the new state in Dir, and then calls PrepareAttachments, Install and Close.

@@ -29,7 +29,7 @@ const (
 )
 
 // snapshotStore is a raft.SnapshotStore whose snapshots are pointers to the state store on disk
-// (docs/spec/decisions/0003). Only a snapshot that is being sent or received is a copy.
+// (docs/design/reasons.md#a-raft-snapshot-is-a-pointer). Only a snapshot that is being sent or received is a copy.
 //
 // The state may be newer than the pointer. The state machine skips Raft entries that it has already applied.
 type snapshotStore struct {
@@ -218,7 +218,7 @@ func (s *snapshotSink) ID() string { return s.id }
 
 // persist takes a snapshot of this node's state, which has applied at least the given index. It copies nothing, and
 // only writes a pointer, a record that the state on disk has reached that index. It syncs the state first, because Raft
-// may then compact its log (docs/spec/decisions/0003).
+// may then compact its log (docs/design/reasons.md#a-raft-snapshot-is-a-pointer).
 func (s *snapshotSink) persist(applied uint64, sync func() error) error {
 	if err := s.store.disk.crashPoint("sync the state"); err != nil {
 		return err

@@ -275,7 +275,7 @@ const applyTimeout = 3 * time.Minute
 func (r *replica) Apply(log *raft.Log) any { return r.ApplyBatch([]*raft.Log{log})[0] }
 
 // Snapshot implements raft.FSM. It captures only the applied index, because a snapshot is a pointer to the state on
-// disk (docs/spec/decisions/0003).
+// disk (docs/design/reasons.md#a-raft-snapshot-is-a-pointer).
 func (r *replica) Snapshot() (raft.FSMSnapshot, error) {
 	if r.failure() != nil {
 		return nil, errStopped

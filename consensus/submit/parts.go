@@ -16,7 +16,7 @@ import (
 // A node forwards the submissions of many clients in one request. The receiver handles each as a separate part, so that
 // it can be rejected alone. A part that waits for analysis does not hold up the response: it gets a ticket, with which
 // the node polls for its result in later requests. Otherwise, one hostile client could delay all clients of that node
-// (decision 0035).
+// (docs/design/reasons.md#the-leader-analyzes-the-input).
 const (
 	partWaitMax           = 5 * time.Millisecond // for the analysis of a part, before it gets a ticket
 	ticketPollIntervalMax = 100 * time.Millisecond

@@ -8,7 +8,7 @@ import (
 
 // Analyses share a few cores by deficit round robin: first among accounts, and then among the subaccounts of an
 // account. A long analysis pauses after each time slice, so it delays others by at most one slice, whatever its total
-// cost (decision 0035).
+// cost (docs/design/reasons.md#the-leader-analyzes-the-input).
 const (
 	timeSlice = 500 * time.Microsecond
 	// turnCostMin is the minimum charge for using a core. Without it, turns would not rotate under a simulated clock.

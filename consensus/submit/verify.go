@@ -188,7 +188,8 @@ func (q *Queue) takeProof(s *source, batch []proofRef) []proofRef {
 // proof, it stores either the envelope, which will be proposed, or a final result in the proof's submission: a
 // rejection, or a receipt if its agent is throttled for exceeding its quota. The caller must not hold mu.
 //
-// This is the region's only check of these signatures: the other voters trust the leader (decision 0008).
+// This is the region's only check of these signatures: the other voters trust the leader
+// (docs/design/reasons.md#a-region-verifies-each-signature-once).
 func (q *Queue) verifyProofs(batch []proofRef) {
 	envelopes := make([]*pci.Envelope, 0, len(batch))
 	decoded := make([]proofRef, 0, len(batch))

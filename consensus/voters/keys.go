@@ -342,7 +342,8 @@ func (kr *keyReceiver) acceptKeys(ctx context.Context, from peer.ID, request *ke
 		return nil, fmt.Errorf("read this node's data directory: %w", err)
 	}
 
-	// This node has voted in Raft before, or may have. A former voter must rejoin under a new ID (decision 0007).
+	// This node has voted in Raft before, or may have. A former voter must rejoin under a new ID
+	// (docs/design/reasons.md#a-wiped-voter-must-be-replaced).
 	if history != RaftNone && history != RaftAdded {
 		return nil, errors.New("this node's data directory contains a Raft store that voted under this ID; " +
 			"add the node under a new ID")

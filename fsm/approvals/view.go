@@ -214,7 +214,7 @@ func (v View) selectRequest(stored *request, filter *RequestFilter, now module.T
 	}
 
 	// Removing an operator revokes the agents that it admitted without visiting them, so their requests are still in
-	// the state (decision 0041).
+	// the state (docs/design/reasons.md#a-removal-visits-no-grant).
 	if ended, err := registry.NewView(v.state).AccountEnded(agent); err != nil || ended {
 		return callState{}, false, err
 	}

@@ -15,7 +15,7 @@ import (
 // A proof for a document that removes operators says what happens to their grants. With several regions, the document
 // becomes active later, and other operators can approve it in between. So the choice is stored under the document's
 // digest. The key of a removed operator may be stolen, so it must be able neither to keep grants by itself nor to
-// weaken an earlier choice (decision 0041).
+// weaken an earlier choice (docs/design/reasons.md#a-removal-visits-no-grant).
 
 func removalsKey(digest [32]byte) []byte { return stateRemovals.Key(string(digest[:])) }
 
@@ -43,7 +43,7 @@ func recordRemovals(ex *module.Exec, proposal *Proposal, next *federation.Docume
 		switch {
 		case !removal.Keeps(): // revoking is always allowed
 		// With several regions, the key that is being removed must not keep its grants by itself, because it may be
-		// stolen (decision 0041).
+		// stolen (docs/design/reasons.md#a-removal-visits-no-grant).
 		case !mayKeep:
 			return module.DenyUnrecorded(pci.RejectRoleViolation,
 				"an operator who is being removed cannot keep grants on their own: "+

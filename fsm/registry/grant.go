@@ -39,7 +39,7 @@ func isOpen(g *grant.Grant) bool {
 
 // loadGrant reads the grant of an invitation, key or token. It returns the zero grant if there is none. Removing an
 // operator or recovering the region does not rewrite grants, so it applies those events here, which may revoke or close
-// the grant (decision 0041).
+// the grant (docs/design/reasons.md#a-removal-visits-no-grant).
 func loadGrant(state store.Getter, key federation.Key) (g *grant.Grant, found bool, err error) {
 	g = new(grant.Grant)
 	found, err = kv.Load(state, grantKey(key), g)

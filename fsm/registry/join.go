@@ -90,8 +90,8 @@ func displacedHolders(state store.Reader, invitation *grant.Grant, nowMillis int
 	}
 
 	// A killed container never releases its lease, so rejecting the invitee would let dead holders lock out new ones
-	// (decision 0044). The holder that has been silent the longest makes room. If it is still running, it joins again
-	// with its key.
+	// (docs/design/reasons.md#a-reusable-invitation-has-no-places). The holder that has been silent the longest makes
+	// room. If it is still running, it joins again with its key.
 	if len(live) >= grant.HoldersMax {
 		return append(lapsed, live[0]), nil
 	}

@@ -13,9 +13,10 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// A stolen operator key can issue millions of grants, so removing an operator visits none of them (decision 0041). It
-// writes one record, and [loadGrant] and [LoadAgent] apply that record to whatever they read. A grant or an agent that
-// is stored as active may therefore be revoked, and must never be decoded in any other way.
+// A stolen operator key can issue millions of grants, so removing an operator visits none of them
+// (docs/design/reasons.md#a-removal-visits-no-grant). It writes one record, and [loadGrant] and [LoadAgent] apply that
+// record to whatever they read. A grant or an agent that is stored as active may therefore be revoked, and must never
+// be decoded in any other way.
 
 // formerOperator records whether the grants of a removed operator passed to a successor or were revoked.
 type formerOperator struct {

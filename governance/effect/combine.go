@@ -30,7 +30,7 @@ func (e Effect) covers(other Effect) bool {
 		(other.TargetOrigin == "" || e.TargetOrigin == other.TargetOrigin)
 	// A guess, an effect inferred from a name alone, can only make a call require approval, so it never covers an
 	// effect with evidence. Otherwise, a sender could sign as a guess what the leader has found, and escape a denial
-	// (docs/spec/decisions/0049).
+	// (docs/design/reasons.md#a-guess-asks).
 	isAsCertain := !e.IsGuess() || other.IsGuess()
 	if other.IsGuess() {
 		other.Labels = other.Labels.Without(Guessed) // no rule selects this label

@@ -55,7 +55,7 @@ func Decide(rules []Rule, call Call) Decision {
 		}
 
 		// A guess can be wrong, and nobody can approve a denied call, so require approval instead
-		// (docs/spec/decisions/0049).
+		// (docs/design/reasons.md#a-guess-asks).
 		verdict := rule.Decision
 		if effectIndex >= 0 && call.Effects[effectIndex].IsGuess() && !rule.Match.namesTool(tool) {
 			decision.Guessed = append(decision.Guessed, i)

@@ -14,7 +14,7 @@ import (
 
 // After a readmission, the other regions begin new mirrors. If the ledger is pruned, these need a snapshot. A node
 // writes one only for a certificate, and the next certificate needs those mirrors. So a recovery must bring a snapshot
-// from before the disaster. See docs/spec/decisions/0039-a-recovery-reads-mirrors.md.
+// from before the disaster. See docs/design/reasons.md#a-recovery-reads-mirrors.
 
 // ErrNoSnapshot explains [Report.NoSnapshot]. The region can continue, but may never be attested again.
 var ErrNoSnapshot = errors.New("this node has pruned its ledger and has no snapshot. The other regions cannot " +

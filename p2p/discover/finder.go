@@ -47,7 +47,7 @@ var ErrNotVoter = errors.New("is not a voter of the region")
 //
 // A round queries all known nodes, and any other nodes that now listen at their addresses. So the finder keeps working
 // after all voters that it knew have been replaced, as long as one address or DNS name still leads to the region. See
-// docs/spec/decisions/0042-clients-ask-whoever-has-the-address.md.
+// docs/design/reasons.md#clients-ask-whoever-has-the-address.
 type Finder struct {
 	host           host.Host
 	seeds          []peer.AddrInfo // from the user or the invitation; they may be read replicas

@@ -10,7 +10,7 @@
 // joined with their calls in each search.
 //
 // The index never stores erasable text or its terms. It reads attachments at query time, so erasure does not need to
-// modify its files (docs/spec/decisions/0046).
+// modify its files (docs/design/reasons.md#the-call-index-stores-no-arguments).
 package callindex
 
 import (

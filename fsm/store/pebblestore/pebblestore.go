@@ -1,5 +1,5 @@
 // Package pebblestore is the store.Store on disk. It appends the records of series to files, and keeps all others in
-// Pebble. See docs/spec/decisions/0023-what-only-grows-is-appended-to-files.md.
+// Pebble. See docs/design/reasons.md#immutable-records-are-in-files.
 //
 // A Commit does not fsync. It appends to the files, and then applies one atomic batch to Pebble, which also has the new
 // number of records of each series. Pebble has no write-ahead log. Before it writes a table, the store syncs the files,
@@ -245,7 +245,8 @@ func Open(dir string, opts Options) (*Store, error) {
 	st.tidier = newTidier(st.series, &opts, &st.extents)
 
 	// Append-only records (series) are kept in files beside Pebble, which counts them. Sync those files before Pebble
-	// writes a table. Otherwise, after a crash, Pebble could count records that the files have lost (decision 0023).
+	// writes a table. Otherwise, after a crash, Pebble could count records that the files have lost
+	// (docs/design/reasons.md#immutable-records-are-in-files).
 	fs.beforeCreate = st.series.sync
 	if opts.test.withoutSync {
 		fs.beforeCreate = func() error { return nil }

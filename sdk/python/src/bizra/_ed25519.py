@@ -1,4 +1,4 @@
-"""Ed25519, with the same verdicts as a region. See docs/spec/decisions/0005-zip-215-everywhere.md."""
+"""Ed25519, with the same verdicts as a region. See docs/design/reasons.md#signatures-follow-zip-215."""
 
 from hashlib import sha512
 
