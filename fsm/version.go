@@ -12,7 +12,7 @@ import (
 )
 
 // StateVersion says how one version of the state machine differs from the others. The machine's code reads the
-// differences from m.version and never compares numbers. CONTRIBUTING.md says how to add a version.
+// differences from m.version and never compares numbers. docs/design/changing.md says how to add a version.
 type StateVersion struct {
 	Number  int64
 	Retired []string // actions of other versions that this one rejects
