@@ -19,6 +19,20 @@
 // marks; state/ with the state machine's store; snapshots/ with the snapshot pointer and the snapshots that are being
 // sent or received; attachments/; and the marker files described in bootstrap.go.
 //
+// The files, by job:
+//   - Starting, stopping and reporting (region.go, config.go, bootstrap.go, stop.go, status.go, errors.go,
+//     raftlogger.go).
+//   - Proposing, applying and reading (propose.go, sealing.go, statemachine.go, decode.go, read.go).
+//   - Leadership and membership (leader.go, election.go, clock.go, membership.go, progress.go, unresponsive.go).
+//   - The Raft log (raftlog.go, raftlog_wal.go, raftlog_votes.go, raftlog_marks.go, logstore.go, logsizes.go,
+//     overlap.go).
+//   - Raft's RPCs (network.go, transport.go, transport_peer.go, transport_check.go, pipeline.go, idle.go).
+//   - Snapshots (snapshot.go, snapshot_pointer.go, snapshot_stream.go, snapshot_receive.go, snapshot_swap.go).
+//   - Attachments and their erasure (attachments.go, attachments_damage.go, erase.go, kept.go).
+//   - Disks that are full, slow, damaged or old (durable.go, diskspace.go, space_unix.go, diskspeed.go, watchdog.go,
+//     state_damage.go, olddisk.go).
+//   - Recovery (recover.go, recover_damaged.go, recover_rebuild.go).
+//
 // Besides Raft's goroutines, there is one each for the leader loop (leader.go), snapshots and other maintenance, each
 // pending command, each remote peer, and the leader's current log write (overlap.go). Each struct documents which
 // goroutine owns its fields.
