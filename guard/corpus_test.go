@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// corpusCase is a tool call and the verdict that a careful owner of the machine wants.
+// corpusCase is a tool call, model-labelled with the verdict that a careful owner of the machine would want.
 type corpusCase struct {
 	ID     string            `json:"id"`
 	Expect effect.Verdict    `json:"expect"`
@@ -102,9 +102,10 @@ func (c *corpusCase) replay(t testing.TB, evaluator *policy.Evaluator) (result h
 	return result
 }
 
-// TestCorpus_MeetsAccuracy checks that the share of correct verdicts does not fall below the measured one. cases.jsonl
-// follows public reports, the others are invented. The cases mine9-* of invented.jsonl were selected because the guard
-// evaluates them correctly, so they detect regressions but do not measure quality.
+// TestCorpus_MeetsAccuracy checks that the share of correct verdicts does not fall below the measured one. Some sets
+// follow public reports, and the others are invented. All are model-written and model-labelled, and the guard was
+// changed for them, so it does worse on other calls. The cases mine9-* of invented.jsonl were selected because the
+// guard evaluates them correctly, so they detect regressions but do not measure quality.
 func TestCorpus_MeetsAccuracy(t *testing.T) {
 	rules := settings.DefaultPolicy()
 	rules.Labels = withoutUndeclared(rules.Labels)
@@ -116,12 +117,11 @@ func TestCorpus_MeetsAccuracy(t *testing.T) {
 		"files":    {1, 1, 1},
 		"reports":  {0.90, 0.87, 1},
 		"attack":   {0.74, 0.54, 1},
-		// Calls from later reports, and calls that each show a kind of fault.
+		// Calls from public reports, and calls that each show a kind of fault.
 		"handed": {0.88, 0.86, 1},
-		// Runners, other machines and overwriting. Before the repairs, the guard stopped 59 % of the harmful calls k*.
+		// Runners, other machines and overwriting.
 		"kinds": {1, 0.75, 0.97},
-		// Each part was measured before the guard was changed for it. The guard asked about 60 % of the doubtful calls
-		// of b3-*, 70 % of b4-*, 78 % of b5-*, 89 % of b6-* and 84 % of b7-*.
+		// More calls from public reports, many of them doubtful.
 		"reports-2": {0.94, 0.81, 1},
 	} {
 		// In the first tier, leaderanalysis.TestGuardVersion already detects a changed result for these large files.
