@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Limits. docs/spec/protocol.md lists them.
+// Limits. docs/spec/network.md lists them.
 const (
 	rpcBytesMax          = 256 << 10 // one RPC with all its messages
 	controlBytesMax      = 64 << 10  // the control messages of one RPC

@@ -9,7 +9,7 @@
 //     its sender.
 //   - Message IDs are hashes of topic and content. A peer cannot suppress a message by sending it first, or on another
 //     topic.
-//   - All sizes, rates, queues and tables are bounded; docs/spec/protocol.md lists them.
+//   - All sizes, rates, queues and tables are bounded; docs/spec/network.md lists them.
 //   - A peer that sends invalid, excessive or repeated messages loses score. If its behavior becomes abnormal, it is
 //     muted for a while and then readmitted on probation. [Router.PeerStatus] reports the reasons.
 //   - A certificate crosses each link between regions at most once. Its author sends it to all connected peers; from

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/test/kit/manual"
 )
 
-const documentPath = "../docs/spec/protocol.md"
+const documentPath = "../docs/spec/network.md"
 
 func topicsTable() string {
 	cfg := Config{Regions: 100}
@@ -135,7 +135,7 @@ func scoreTable() string {
 	return b.String()
 }
 
-// The tables in docs/spec/protocol.md are generated from the code. After a change, run:
+// The tables in docs/spec/network.md are generated from the code. After a change, run:
 // go test ./gossip -run TestNetworkDocument -rewrite
 func TestNetworkDocument(t *testing.T) {
 	manual.CheckPart(t, documentPath, "topics", topicsTable())
@@ -143,7 +143,7 @@ func TestNetworkDocument(t *testing.T) {
 	manual.CheckPart(t, documentPath, "score", scoreTable())
 }
 
-// docs/spec/protocol.md derives these numbers.
+// docs/spec/network.md derives these numbers.
 func TestScoresMatchTheDocument(t *testing.T) {
 	costs := func(invalid float64) float64 { return topicScoreCap + invalidWeight*invalid*invalid }
 	for _, c := range []struct {

@@ -26,7 +26,7 @@ const (
 	numOffenses
 )
 
-// penalty returns what one offense subtracts from the peer's score; docs/spec/protocol.md explains the numbers. It
+// penalty returns what one offense subtracts from the peer's score; docs/spec/network.md explains the numbers. It
 // is 0 for an invalid message, because GossipSub itself penalizes those (P4).
 func (o offense) penalty() float64 {
 	penalties := [...]float64{

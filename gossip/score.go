@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Parameters of a peer's score. docs/spec/protocol.md derives each number.
+// Parameters of a peer's score. docs/spec/network.md derives each number.
 const (
 	gossipThreshold   = -10 // below it, no message IDs are exchanged with the peer
 	publishThreshold  = -20 // below it, this node's own messages are not sent to the peer
@@ -38,7 +38,7 @@ const (
 	lazyPeersPerBeat  = 2 // peers outside a voter's mesh that are offered message IDs at each heartbeat
 )
 
-// scoreParams returns the parameters of GossipSub's peer scoring. See "Peer scores" in docs/spec/protocol.md.
+// scoreParams returns the parameters of GossipSub's peer scoring. See "Peer scores" in docs/spec/network.md.
 func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 	topics := make(map[string]*pubsub.TopicScoreParams)
 	for k := range numKinds {

@@ -37,7 +37,7 @@ type topicRule struct {
 	// crosses each link between regions once.
 	regionalMesh bool
 
-	subscribers, content string // for docs/spec/protocol.md
+	subscribers, content string // for docs/spec/network.md
 }
 
 //nolint:gochecknoglobals // constant
@@ -111,7 +111,7 @@ func (k Kind) rule() topicRule {
 	return topicRules[k]
 }
 
-// String returns the kind's name in topics, metrics and docs/spec/protocol.md.
+// String returns the kind's name in topics, metrics and docs/spec/network.md.
 func (k Kind) String() string { return k.rule().name }
 
 // Topic identifies a topic of a federation.

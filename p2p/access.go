@@ -32,7 +32,7 @@ const (
 // Roles returns all roles.
 func Roles() []Role { return []Role{Unauthorized, Client, Foreign, ReadReplica, Voter} }
 
-// String returns the name used in logs, in the HTTP API and in docs/spec/protocol.md.
+// String returns the name used in logs, in the HTTP API and in docs/spec/network.md.
 func (r Role) String() string {
 	return [...]string{
 		Unauthorized: "stranger", Client: "client", Foreign: "foreign", ReadReplica: "read-replica", Voter: "voter",
@@ -55,7 +55,7 @@ var (
 type Rule struct {
 	Protocol protocol.ID
 	From     []Role
-	Why      string // for docs/spec/protocol.md
+	Why      string // for docs/spec/network.md
 }
 
 // Rules returns the access rules. Protocols without a rule are refused. A rule applies to the side that opens the

@@ -13,7 +13,7 @@ import (
 
 const (
 	documentPath = "../docs/reference/network.md"
-	protocolPath = "../docs/spec/protocol.md"
+	protocolPath = "../docs/spec/network.md"
 )
 
 func accessTable() string {

@@ -14,7 +14,7 @@ import (
 // A peer that has only a node's address learns nothing about its federation. But some peers without a role need the
 // document and the voters: an invitee, a client whose lease has lapsed, a new voter of another region. All of them have
 // a federation document or its digest. They prove that in their request, and are then *introduced*. See
-// "Unauthenticated peers" in docs/spec/protocol.md.
+// "Unauthenticated peers" in docs/spec/network.md.
 
 const (
 	knownMax         = 8    // values in one request

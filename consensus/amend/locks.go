@@ -291,7 +291,7 @@ func (h *handover) addReport(r attestation.LockReport) {
 // hasEnoughReports reports whether enough regions have reported what they cosigned before the federation document
 // changed. That takes a quorum, which includes an honest signer of every certificate under the previous version. To
 // cover older certificates, f+1 of the reports must be complete: from regions that had finished the previous handover
-// too. See "Handing over locks" in docs/spec/protocol.md.
+// too. See "Handing over locks" in docs/spec/attestation.md.
 func (h *handover) hasEnoughReports(reports, complete int) bool {
 	if len(h.reporters) == 0 {
 		return true // no reports are needed if only one region stays

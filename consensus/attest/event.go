@@ -84,7 +84,7 @@ type Topic struct {
 	Region string // for [TopicVotes]: whose checkpoints are voted for
 }
 
-// Topic names. docs/spec/protocol.md says who may publish on each.
+// Topic names. docs/spec/network.md says who may publish on each.
 const (
 	TopicCheckpoints  = "checkpoints"
 	TopicVotes        = "votes" // of one region: cosignatures and refusals

@@ -16,7 +16,7 @@ import (
 )
 
 // ClockSkewMax is how far the clock of the leader that created an entry may be ahead of this node's clock. An entry
-// with a later timestamp is early, and a mirror waits before it applies it; see docs/spec/protocol.md.
+// with a later timestamp is early, and a mirror waits before it applies it; see docs/spec/attestation.md.
 const ClockSkewMax = 10 * time.Second
 
 const (

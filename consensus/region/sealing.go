@@ -15,7 +15,7 @@ import (
 
 // sealSchedule decides when a leader commits a seal: once per [Config.SealInterval], and on demand while a client waits
 // for a certificate. Any two seals are at least [Config.SealGap] apart. See "Checkpoints on demand" in
-// docs/spec/protocol.md.
+// docs/spec/attestation.md.
 //
 // A seal also waits for the certificate of the previous checkpoint, but at most for [Config.ResealTimeout]. Seals and
 // certificates are not ledger entries, so they cause no further seal.

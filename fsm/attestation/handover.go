@@ -24,7 +24,7 @@ import (
 //  2. Each region extends its locks to those in a quorum of reports ([HandoverCommand]). Only then may it vote again.
 //
 // Package consensus/amend compares the reports for step 2. "Handing over locks" in
-// docs/spec/protocol.md has an example and the proof.
+// docs/spec/attestation.md has an example and the proof.
 
 // LockReport has the locks that a region held after it adopted a document. They extend all its votes under earlier
 // documents.

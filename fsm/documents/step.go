@@ -196,7 +196,7 @@ func voteForDocument(ex *module.Exec, step *entry.DocumentStep) (taken bool, err
 
 // applyVoteStep applies a prepare vote, a commit vote or a signature to choice, the region's state in the
 // Tendermint-style vote on the next federation document. It returns false if the step breaks a rule of "Choosing the
-// next document" in docs/spec/protocol.md. The caller must then discard choice.
+// next document" in docs/spec/attestation.md. The caller must then discard choice.
 func applyVoteStep(ex *module.Exec, choice *Choice, step *entry.DocumentStep) bool {
 	switch step.Step {
 	case entry.StepPrepare:

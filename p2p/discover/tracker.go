@@ -412,7 +412,7 @@ func (t *VoterTracker) syncFromPeer(class *requestClass, request historyRequest)
 
 	// A read replica accepts a newer log key for its own region from a node passed to --join. It also accepts one from
 	// a node at a voter's address, but only if the downloaded documents validly lead to that key. See "Voter history"
-	// in docs/spec/protocol.md.
+	// in docs/spec/network.md.
 	isVouchedFor := region == t.cfg.Access.Region() && !t.cfg.IsVoter() && slices.Contains(t.cfg.JoinPeers, id)
 	isKeyTrusted := isVouchedFor || res.Head.LogKey == trusted.LogKey
 	if mayTrustKey := isKeyTrusted || request.atVotersAddress; !mayTrustKey || !res.Head.isSigned(region) {

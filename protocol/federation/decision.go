@@ -9,7 +9,7 @@ import (
 )
 
 // Vote is a region's vote for the next federation document. Regions vote in numbered rounds of two steps each. See
-// docs/spec/protocol.md for the rules.
+// docs/spec/attestation.md for the rules.
 type Vote struct {
 	Version int64 // version of the next document
 	Round   int64 // from 1
