@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestFitLine checks the slope and the confidence band. The values of the second case were computed by hand.
+// TestFitLine checks the slope and the confidence band. The values of the second case are written out, not taken from the code.
 func TestFitLine(t *testing.T) {
 	t.Parallel()
 	near := func(a, b float64) bool { return math.Abs(a-b) < 1e-3 }

@@ -13,7 +13,7 @@ const Model = "CPU, disk and bandwidth are unlimited. Latency is estimated from 
 
 // RateSustained is the throughput of real nodes with the default settings, in proofs per second. For the benchmark,
 // see docs/design/performance.md. It applies to a whole federation, because each voter replays every region.
-const RateSustained = 4545
+const RateSustained = 600
 
 // Ran says how many nodes ran, how many of them voted, and for how long.
 func (r *Report) Ran() string {
