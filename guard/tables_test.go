@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -17,7 +18,7 @@ func TestTablesDigest_CoversEveryTableAndPattern(t *testing.T) {
 			return err
 		}
 
-		isTable := path.Ext(name) == ".txt" || path.Ext(name) == ".toml" || path.Base(name) == "table.go"
+		isTable := path.Ext(name) == ".txt" || path.Base(name) == "table.go"
 		hasPatterns := path.Dir(name) == "secret" && path.Ext(name) == ".go" && !strings.HasSuffix(name, "_test.go")
 		if !isTable && !hasPatterns {
 			return nil
@@ -32,5 +33,12 @@ func TestTablesDigest_CoversEveryTableAndPattern(t *testing.T) {
 
 	if found < 10 {
 		t.Errorf("found only %d files", found)
+	}
+}
+
+func TestTablesDigest_CoversRulesOfGitleaks(t *testing.T) {
+	rules := secret.GitleaksRules()
+	if TablesDigest() != digestTables(rules) || TablesDigest() == digestTables(rules+"\n") {
+		t.Error("an upgrade of gitleaks would not change the guard's version")
 	}
 }

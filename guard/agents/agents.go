@@ -1,7 +1,7 @@
 // Package agents describes the supported agent CLIs: their executables, files and environment variables.
 //
 // Package agentcli uses this table to install the hook. The guard uses it to protect those files and to detect commands
-// that bypass the hook by starting a CLI with different settings. See CONTRIBUTING.md for how to add a CLI.
+// that bypass the hook by starting a CLI with different settings. To add one, see docs/design/changing.md.
 package agents
 
 import (

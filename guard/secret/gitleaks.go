@@ -1,7 +1,6 @@
 package secret
 
 import (
-	_ "embed"
 	"math"
 	"regexp"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/pelletier/go-toml/v2"
+	"github.com/zricethezav/gitleaks/v8/config"
 
 	"github.com/bizra/bizra/guard/internal/match"
 )
@@ -64,16 +64,12 @@ type rule struct {
 	allowed     []*regexp.Regexp
 }
 
-// gitleaksConfig is a copy, because importing gitleaks' package would link its libraries for settings and logs.
-// To upgrade, change the version below and run `go generate`.
-//
-//go:generate sh update-gitleaks.sh v8.30.1
-//go:embed gitleaks/gitleaks.toml
-var gitleaksConfig string
+// GitleaksRules returns the configuration of gitleaks from which the rules are read.
+func GitleaksRules() string { return config.DefaultConfig }
 
 func readRules() []*rule {
 	var file struct{ Rules []*rule }
-	if err := toml.Unmarshal([]byte(gitleaksConfig), &file); err != nil {
+	if err := toml.Unmarshal([]byte(GitleaksRules()), &file); err != nil {
 		panic(err) // the text is a part of the program
 	}
 

@@ -1,11 +1,7 @@
 package secret
 
 import (
-	"crypto/sha256"
-	"fmt"
 	"math/rand/v2"
-	"os"
-	"regexp"
 	"regexp/syntax"
 	"strings"
 	"testing"
@@ -91,28 +87,5 @@ func TestGitleaks_CompilesRulesLazily(t *testing.T) {
 		if compiled := r.pattern != nil; compiled != (r.ID == "github-pat") {
 			t.Errorf("%s: compiled is %v", r.ID, compiled)
 		}
-	}
-}
-
-// TestGitleaks_RulesEqualUpstream fails if the copy was edited, or if the pinned version changed without it.
-func TestGitleaks_RulesEqualUpstream(t *testing.T) {
-	read := func(name string) []byte {
-		t.Helper()
-		content, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return content
-	}
-
-	pinned := regexp.MustCompile(`update-gitleaks\.sh (v\S+)`).FindSubmatch(read("gitleaks.go"))
-	if pinned == nil {
-		t.Fatal("gitleaks.go pins no version of gitleaks")
-	}
-
-	got := fmt.Sprintf("github.com/zricethezav/gitleaks/v8@%s\n%x  config/gitleaks.toml\n%x  LICENSE\n",
-		pinned[1], sha256.Sum256([]byte(gitleaksConfig)), sha256.Sum256(read("gitleaks/LICENSE")))
-	if want := string(read("gitleaks/upstream.sum")); got != want {
-		t.Errorf("the copy is\n%s\nbut upstream is\n%s\nrun `go generate ./guard/secret`", got, want)
 	}
 }

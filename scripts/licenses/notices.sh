@@ -16,7 +16,8 @@ platforms=${PLATFORMS:-$(go env GOOS)/$(go env GOARCH)}
 tool=$(GOOS='' GOARCH='' go -C scripts/licenses tool -n go-licenses)
 
 ours=github.com/bizra/bizra
-# go-licenses cannot classify the license files of these modules. We have read them, and they are added below.
+# go-licenses cannot classify the license files of these modules. A model read them; no person has.
+# They are added below.
 reviewed=(
 	github.com/apache/thrift          # Apache-2.0; the other terms are for other languages
 	github.com/jackpal/go-nat-pmp     # Apache-2.0
@@ -72,9 +73,6 @@ else
 fi
 
 # Nor does it see the files of others that our packages embed.
-if grep -qx $ours/guard/secret "$work/packages"; then
-	add github.com/gitleaks/gitleaks guard/secret/gitleaks
-fi
 if grep -qx $ours/node/ui "$work/packages"; then
 	mkdir "$work/texts/@noble"
 	sed -n '/^\*\//q; /^@noble/,$p' node/ui/static/verifier.js >"$work/texts/@noble/LICENSE"

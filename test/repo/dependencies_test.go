@@ -9,10 +9,10 @@ import (
 	"github.com/bizra/bizra/test/kit/program"
 )
 
-// heavyPackages come with libp2p.New and with gitleaks' package config.
+// heavyPackages come with libp2p.New and with gitleaks' detector.
 const heavyPackages = "github.com/libp2p/go-libp2p github.com/libp2p/go-libp2p/config github.com/pion/... " +
 	"github.com/quic-go/webtransport-go/... github.com/gorilla/websocket go.uber.org/fx/... go.uber.org/zap/... " +
-	"github.com/zricethezav/gitleaks/... github.com/spf13/viper/... github.com/rs/zerolog/..."
+	"github.com/zricethezav/gitleaks/v8/detect/... github.com/zricethezav/gitleaks/v8/sources/..."
 
 // sdkModules are the modules that a program which only submits proofs may download. Together with bizra itself, they
 // must stay below 15 MB. Before you add one, measure `go mod tidy` in such a program with an empty GOMODCACHE.

@@ -193,6 +193,13 @@ var restrictions = []restriction{
 		why:      "the guard looks only at this machine, and runs no program, since an agent may have changed it",
 	},
 	{
+		packages: "guard/secret",
+		only:     "guard/... github.com/pelletier/go-toml/v2 golang.org/x/text/unicode/norm github.com/zricethezav/gitleaks/v8/config",
+		never:    network + "os/exec",
+		unlinked: "cel.dev/...",
+		why:      "it takes only the text of the rules from gitleaks",
+	},
+	{
 		packages: "guard/condition",
 		only:     "governance/constitution governance/effect internal/lru pci cel.dev/cel-go/...",
 		never:    network + "os os/exec",

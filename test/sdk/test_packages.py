@@ -45,14 +45,14 @@ def check_first_example(sdk: str, language: str, interpreter: str | Path, script
 
 
 def check_notices(installed: Path) -> None:
-    """The package has a license for Go, for gitleaks' rules, and for each module that the linker recorded."""
+    """The package has a license for Go, and for each module that the linker recorded."""
     (notices,) = installed.glob("bizra*/**/THIRD_PARTY_NOTICES")
     build_info = run(CLONE, "go", "version", "-m", installed / "bizra/bin/bizra-guard")
     modules = re.findall(r"^\tdep\t(\S+)", build_info, re.MULTILINE)
     assert modules, build_info
 
     text = notices.read_text(encoding="utf-8")
-    missing = [name for name in ["go", "github.com/gitleaks/gitleaks", *modules] if f"==> {name}/" not in text]
+    missing = [name for name in ["go", *modules] if f"==> {name}/" not in text]
     assert not missing, f"{notices} has no license for {missing}"
 
 
