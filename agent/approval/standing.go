@@ -48,6 +48,9 @@ type StandingApproval struct {
 	Match effect.Match `json:"-"` // of the rule
 }
 
+var errStandingPayment = errors.New("a standing approval would cover payments of any amount: " +
+	"approve without --always, or give the rule a condition such as `when: args.amount > 100`")
+
 // NewStanding returns the standing approval that would cover a rule in a project, or an error if there can be none. It
 // grants nothing. The project's path must have no symbolic links. A tool with a declaration or a definition needs its
 // own approval, for its [Request.ToolVersion]. If toolVersion is "", the approval is for all other tools.
@@ -68,6 +71,9 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, fmt.Errorf("a standing approval for rule %s would cover any target that untrusted input supplies "+
 			"later: approve without --always, or ask an operator to exempt the agent with `bizra agent teams`",
 			askRule.Name)
+	}
+	if slices.Equal(askRule.Match.What, []effect.Noun{effect.Money}) {
+		return nil, errStandingPayment
 	}
 	if project == "" {
 		return nil, errors.New("standing approvals apply to a project, but the call has no existing directory: " +

@@ -115,6 +115,19 @@ func TestStandingApproval_IsSuggestedIfItWouldCoverCall(t *testing.T) {
 	}
 }
 
+func TestStandingApproval_CoversNoPayment(t *testing.T) {
+	h, _ := governtest.NewSignedHome(t, settings.Enforce)
+	governtest.MarkAttended(t, h, "a")
+	shop, _ := governtest.MakeTwoProjects(t)
+
+	decision := h.Before(t.Context(), governtest.CommandIn(t, "a", shop, "stripe refunds create --charge ch_1"))
+	wantContains(t, errors.New(decision.Message()), "payment")
+	check.Equal(t, strings.Contains(decision.Message(), "--always"), false)
+
+	_, err := h.Approvals().NewStanding("payment", shop, "")
+	wantContains(t, err, "payments of any amount")
+}
+
 func TestNewStanding_RequiresProject(t *testing.T) {
 	_, err := governtest.NewHome(t).Approvals().NewStanding("payment", "", "")
 	wantContains(t, err, "without --always")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -13,6 +14,9 @@ import (
 func (q *Inquiry) neededStanding() (*StandingApproval, error) {
 	if q.att.Ruling.ByAlias {
 		return nil, errors.New("the region accepts a standing approval only for a rule that it applies")
+	}
+	if effect.MovesMoney(q.att.Ruling.Effects) {
+		return nil, errStandingPayment
 	}
 
 	call := q.att.Call

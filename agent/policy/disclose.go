@@ -3,6 +3,7 @@ package policy
 import (
 	"crypto/rand"
 	"encoding/json"
+	"regexp"
 	"slices"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -158,11 +159,15 @@ func MaskContext(text []byte, effects []effect.Effect) json.RawMessage {
 	return redact.MaskedExceptIDs(text)
 }
 
-// isExactPayment reports whether a text belongs to a payment, and has no certain secret. It is then never masked,
-// because an approver must see which payment it is, and a server that requires proof compares the arguments.
+// isExactPayment reports whether a text belongs to a payment, and has no certain secret or password. It is then never
+// masked, because an approver must see which payment it is, and a server that requires proof compares the arguments.
 func isExactPayment(text string, effects []effect.Effect) bool {
-	return effect.MovesMoney(effects) && findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
+	return effect.MovesMoney(effects) && !passwordField.MatchString(text) &&
+		findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
 }
+
+// passwordField matches a JSON member such as "user_password" whose value is a string that is not empty.
+var passwordField = regexp.MustCompile(`(?i)(password|passphrase|passwd)"\s*:\s*"[^"]`)
 
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.
 func MaskInput(tool string, input pci.Value) []byte {

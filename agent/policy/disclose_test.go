@@ -149,3 +149,22 @@ func TestEvaluator_AddsUnknownToolAsRegionDoes(t *testing.T) {
 		t.Errorf("a tool that only the application declares gets %s with the effects %v, want ask", got.Verdict, got.Effects)
 	}
 }
+
+func TestEvaluator_MasksPasswordOfPayment(t *testing.T) {
+	policy := settings.DefaultPolicy()
+	policy.Tools = effect.Declarations{"refund": {Does: "pays"}}
+	pays := []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}
+
+	for _, field := range []string{"password", "userPassword", "wallet_passphrase"} {
+		input := `{"amount":20,"` + field + `":"open sesame"}`
+		for _, shown := range []string{
+			simulate(policy, Environment{}, "refund", input).Sent.Input,
+			string(MaskArguments([]byte(input), pays)),
+			string(MaskContext([]byte(input), pays)),
+		} {
+			if strings.Contains(shown, "sesame") || !strings.Contains(shown, `"amount":20`) {
+				t.Errorf("%s is shown as %s, want only the password masked", input, shown)
+			}
+		}
+	}
+}
