@@ -27,6 +27,12 @@ const exitTimeout = time.Second
 // this also works after SIGKILL of the proxy. A parent-death signal would reach no grandchild, and macOS has none.
 const watchdog = `trap '' HUP INT TERM; read line; kill -s TERM 0; PATH=/bin:/usr/bin:$PATH sleep 1; kill -s KILL 0`
 
+// isOwnCredential reports whether a variable, as NAME=VALUE, has a credential of bizra, which no server may inherit.
+func isOwnCredential(variable string) bool {
+	name, _, _ := strings.Cut(variable, "=")
+	return name == "BIZRA_TOKEN" || name == "BIZRA_PASSPHRASE"
+}
+
 // Command returns a server that is a child process. Its standard error goes to stderr. No process of its group survives
 // the proxy.
 func Command(args []string, stderr io.Writer) Server {
@@ -53,6 +59,7 @@ func Command(args []string, stderr io.Writer) Server {
 
 		server := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the user's command
 		server.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: leader.Process.Pid}
+		server.Env = slices.DeleteFunc(os.Environ(), isOwnCredential)
 		server.Stdout = serverOut
 		server.Stderr = stderr
 		server.WaitDelay = exitTimeout

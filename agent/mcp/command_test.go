@@ -18,6 +18,22 @@ import (
 // open.
 const stubbornServer = `trap '' TERM; (sleep 1000 & echo ready >&2; wait) & wait`
 
+func TestCommand_WithholdsCredentialsOfBizra(t *testing.T) {
+	check.E2E(t)
+	t.Setenv("BIZRA_TOKEN", "token")
+	t.Setenv("BIZRA_PASSPHRASE", "passphrase")
+	t.Setenv("SHOP_TOKEN", "shop")
+
+	var lines []string
+	server := Command([]string{"sh", "-c", `echo "$BIZRA_TOKEN,$BIZRA_PASSPHRASE,$SHOP_TOKEN"`}, io.Discard)
+	_ = server(t.Context(), func() *message { return nil }, func(line []byte) {
+		lines = append(lines, strings.TrimSpace(string(line)))
+	})
+	if !slices.Equal(lines, []string{",,shop"}) {
+		t.Errorf("the server printed %q, want only its own token", lines)
+	}
+}
+
 // TestCommand_NoProcessSurvivesClient runs the proxy in a process of its own, with none of our variables and a short
 // PATH.
 func TestCommand_NoProcessSurvivesClient(t *testing.T) {
