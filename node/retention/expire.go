@@ -19,6 +19,9 @@ type contents struct {
 	// attested is the number of entries that were certified or voted for. Later ones may be one peer's invention.
 	attested int64
 	root     tlog.Hash // of the attested entries
+
+	generation string    // the ID, which changes with each recovery
+	wholeRoot  tlog.Hash // of all entries
 }
 
 // expireAside deletes the stores that are set aside and no longer needed.
@@ -114,8 +117,14 @@ func (p *Pruner) findSuccessor(live *Ledger, old contents) (successor storedRang
 
 		doc, err1 := v.Document()
 		certified, err2 := v.CertifiedSize()
-		if err := errors.Join(err1, err2); err != nil {
+		generations, err3 := v.Documents().Generations()
+		if err := errors.Join(err1, err2, err3); err != nil {
 			return err
+		}
+
+		// A recovery can lose acknowledged entries that were not yet attested, and the store may be their only copy.
+		if generations.ID() != old.generation && old.size > old.attested && !hasRoot(v, old.size, old.wholeRoot) {
+			return nil
 		}
 
 		// After a readmission, only the old mirrors can vouch for the snapshot that the new ones have imported.
@@ -161,11 +170,15 @@ func (p *Pruner) readContents(region string, v *fsm.View) (found contents, err e
 	first, err2 := v.Ledger().First()
 	certified, err3 := v.CertifiedSize()
 	attested, err4 := p.Attested(region, v)
-	if err := errors.Join(err1, err2, err3, err4); err != nil {
+	generations, err5 := v.Documents().Generations()
+	wholeRoot, err6 := v.Ledger().Root(found.size)
+	if err := errors.Join(err1, err2, err3, err4, err5, err6); err != nil {
 		return found, err
 	}
 
 	found.originLine = doc.OriginLine(region)
+	found.generation = generations.ID()
+	found.wholeRoot = wholeRoot
 	found.first = first
 	found.attested = max(certified, attested)
 	if found.attested > 0 {

@@ -152,6 +152,22 @@ func TestExpireAside_DeletesEarlyOnlyIfLiveLedgerHasEntries(t *testing.T) {
 	}
 }
 
+func TestExpireAside_KeepsEntriesThatRecoveryLost(t *testing.T) {
+	for last, want := range map[string]bool{"s2": true, "other": false} {
+		rig := newAsideRig(t, All)
+		live := rig.setLiveLedger(newLedgerWithSessions(t, 2, "s1", last))
+		rig.runAndExpectStores("at first", 0, 0)
+
+		old := check.Must(fsm.Query(newLedgerWithSessions(t, 1, "s1", "s2"), func(v *fsm.View) (contents, error) {
+			return rig.pruner.readContents("a", v)
+		}))
+		old.generation = "before the recovery"
+		if _, continues := rig.pruner.findSuccessor(live, old); continues != want {
+			t.Errorf("with %s as the last session, the live ledger replaces the old one: %v, want %v", last, continues, want)
+		}
+	}
+}
+
 // After a readmission, every region imports a snapshot, and only the old mirrors can vouch for it.
 func TestExpireAside_KeepsOldMirrorUntilImportIsVerified(t *testing.T) {
 	old := newLedgerWithSessions(t, 1, "s1")
