@@ -97,6 +97,10 @@ def nested(amount: float, fee: Fee, payees: list[Payee], tags: list[str] = Field
     return pay()
 
 
+def generated(amount: float, request: str = Field(default_factory=lambda: uuid.uuid4().hex)) -> str:
+    return pay()
+
+
 def optional(amount: float, note: str | None = None) -> str:
     return pay()
 
@@ -106,6 +110,7 @@ FORMS = {
     "a plain default": (plain_default, *FLAT),
     "a default in a Field": (field_default, *FLAT),
     "a validator": (converted, [{"amount": 20}, {"amount": 20, "currency": "usd"}], FLAT[1]),
+    "a generated default": (generated, [{"amount": 20}, {"amount": 20}], {"amount": 20}),
     "None": (optional, [{"amount": 20}, {"amount": 20, "note": None}], {"amount": 20, "note": None}),
     "nested defaults and aliases": (
         nested,

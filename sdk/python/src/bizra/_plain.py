@@ -3,6 +3,7 @@
 import dataclasses
 import datetime
 import enum
+import inspect
 import json
 import math
 import numbers
@@ -119,6 +120,16 @@ def _dataclass_fields(instance: Any, written: Any) -> object:
         return content(instance)
     names = [name for name, field in fields.items() if name in written or not _has_computed_default(field)]
     return {name: getattr(instance, name) for name in names}
+
+
+def without_generated(arguments: dict[str, Any], function: Callable[..., Any], written: Collection[str]) -> dict[str, Any]:
+    """Leaves out the arguments that the model has not written, and that a parameter's `Field` has generated."""
+    generated = {
+        name
+        for name, parameter in inspect.signature(function).parameters.items()
+        if any(map(_has_computed_default, [parameter.default, *getattr(parameter.annotation, "__metadata__", ())]))
+    }
+    return {name: value for name, value in arguments.items() if name in written or name not in generated}
 
 
 def _has_computed_default(field: object) -> bool:

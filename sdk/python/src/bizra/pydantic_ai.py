@@ -10,7 +10,7 @@ from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ._call import Call, Declarations, current_conversation, enclosing, not_guarded, note_prompts
-from ._plain import as_given, content
+from ._plain import as_given, content, without_generated
 
 
 @dataclass
@@ -92,6 +92,7 @@ def _call(
     while hasattr(tool, "source_tool"):
         tool = tool.source_tool
     schema = getattr(getattr(tool, "call_func", None), "__self__", None)
+    function = getattr(schema, "function", None)
 
     part = _find_part(ctx, call_id)
     written = part and part.args_as_dict()
@@ -102,9 +103,11 @@ def _call(
     if only:
         fields = arguments[only] if isinstance(arguments[only], dict) else content(arguments[only])
         arguments = fields if isinstance(fields, dict) else arguments
+    elif function and written is not None:
+        arguments = without_generated(arguments, function, written)
 
     # An agent that runs inside a tool has a conversation id of its own, but it works for the same conversation.
-    call, outer = Call(name, arguments, getattr(schema, "function", None), declarations), enclosing.get()
+    call, outer = Call(name, arguments, function, declarations), enclosing.get()
     call.conversation = outer.conversation if outer else ctx.conversation_id or call.conversation
     note_prompts(_prompts(ctx), call.conversation)
     return call
