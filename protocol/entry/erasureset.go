@@ -19,24 +19,27 @@ func NewErasureSet(erasures []Erasure) *ErasureSet {
 	}
 
 	for i := range erasures {
-		erasure := &erasures[i]
-		for _, sum := range erasure.Attachments {
-			set.digests[sum] = max(set.digests[sum], erasure.Index)
-		}
+		set.Add(&erasures[i])
+	}
+	return set
+}
 
-		for _, memory := range erasure.Memories {
-			set.memories[memory] = max(set.memories[memory], erasure.Index)
-		}
-
-		if erasure.Session != "" {
-			set.sessions[erasure.Session] = max(set.sessions[erasure.Session], erasure.Index)
-		}
-		if erasure.Agent != "" {
-			set.agents[erasure.Agent] = max(set.agents[erasure.Agent], erasure.Index)
-		}
+// Add adds an erasure, which may be earlier or later than the others.
+func (s *ErasureSet) Add(erasure *Erasure) {
+	for _, sum := range erasure.Attachments {
+		s.digests[sum] = max(s.digests[sum], erasure.Index)
 	}
 
-	return set
+	for _, memory := range erasure.Memories {
+		s.memories[memory] = max(s.memories[memory], erasure.Index)
+	}
+
+	if erasure.Session != "" {
+		s.sessions[erasure.Session] = max(s.sessions[erasure.Session], erasure.Index)
+	}
+	if erasure.Agent != "" {
+		s.agents[erasure.Agent] = max(s.agents[erasure.Agent], erasure.Index)
+	}
 }
 
 // Covers reports whether one of the erasures applies to an attachment of the ledger entry with this index, because

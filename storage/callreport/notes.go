@@ -22,7 +22,6 @@ import (
 // so it finds them in the numbers of the records.
 const notesSchema = `
 CREATE TABLE followups (call INTEGER PRIMARY KEY, followup BLOB NOT NULL, reason TEXT NOT NULL);
-CREATE TABLE erased (name TEXT PRIMARY KEY, before INTEGER NOT NULL) WITHOUT ROWID; -- covers the entries before that
 CREATE TABLE records (
 	agent TEXT, machine TEXT, series TEXT, number INTEGER,
 	entry INTEGER NOT NULL, at INTEGER NOT NULL,
@@ -55,7 +54,7 @@ type notes struct {
 	// These run for each call. Compiling them each time would cost more than running them.
 	insertFollowup, selectFollowup *sql.Stmt
 
-	hasErasures bool
+	erased *entry.ErasureSet
 }
 
 func openNotes(ctx context.Context, path string) (*notes, error) {
@@ -72,7 +71,7 @@ func openNotes(ctx context.Context, path string) (*notes, error) {
 		return nil, errors.Join(fmt.Errorf("create %s: %w", path, err), db.Close())
 	}
 
-	opened := &notes{db: db, tx: tx}
+	opened := &notes{db: db, tx: tx, erased: entry.NewErasureSet(nil)}
 	if err := opened.prepare(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("create %s: %w", path, err), opened.close())
 	}
@@ -101,38 +100,10 @@ func (n *notes) add(ctx context.Context, recorded *entry.Entry, source *audit.At
 	if err := addRecord(ctx, n.tx, recorded); err != nil {
 		return err
 	}
-	if err := n.addErasure(ctx, recorded); err != nil {
-		return err
+	if erasure, erases := recorded.Erasure(); erases {
+		n.erased.Add(&erasure)
 	}
 	return n.addFollowup(ctx, recorded, source)
-}
-
-// addErasure follows [entry.Erasure]: an erasure covers only earlier entries.
-func (n *notes) addErasure(ctx context.Context, recorded *entry.Entry) error {
-	erasure, erases := recorded.Erasure()
-	if !erases {
-		return nil
-	}
-	n.hasErasures = true
-
-	var names []string
-	for _, sum := range erasure.Attachments {
-		names = append(names, fmt.Sprintf("sha256 %x", sum))
-	}
-	if erasure.Session != "" {
-		names = append(names, "session "+erasure.Session)
-	}
-	if erasure.Agent != "" {
-		names = append(names, "agent "+erasure.Agent)
-	}
-
-	const add = `INSERT OR REPLACE INTO erased VALUES (?, ?)`
-	for _, name := range names {
-		if _, err := n.tx.ExecContext(ctx, add, name, recorded.Index); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // addFollowup also keeps the reason or the output, because the source's attachments can only be read in order.
@@ -191,18 +162,11 @@ func (n *notes) followupOf(ctx context.Context, call int64) (followup *calls.Fol
 }
 
 // attachmentReader returns a function that reads a row's attachments. attached holds those of the row's own entry.
-func (n *notes) attachmentReader(ctx context.Context, row *calls.Row, attached []attachment.Attachment) calls.ReadFunc {
-	const query = `SELECT EXISTS (SELECT 1 FROM erased WHERE name IN (?, ?, ?) AND before > ?)`
-
+func (n *notes) attachmentReader(row *calls.Row, attached []attachment.Attachment) calls.ReadFunc {
 	return func(ref *calls.Ref) (text string, isErased bool, err error) {
-		if n.hasErasures {
-			names := []any{fmt.Sprintf("sha256 %x", ref.Sum), "session " + ref.Session, "agent " + ref.Agent}
-			err = n.tx.QueryRowContext(ctx, query, append(names, ref.Entry)...).Scan(&isErased)
-		}
-
 		switch {
-		case isErased || err != nil:
-			return "", isErased, err
+		case ref.IsErasedBy(n.erased):
+			return "", true, nil
 		case ref.Entry == row.Decided:
 			return row.Reason, false, nil // from [notes.complete]
 		case ref.Entry == row.ResultEntry:

@@ -157,7 +157,7 @@ func (l *listing) mayBeInSession(
 		return false, err
 	}
 
-	matches, missing, err := row.MatchesSession(l.Query.Session, l.notes.attachmentReader(ctx, row, attached))
+	matches, missing, err := row.MatchesSession(l.Query.Session, l.notes.attachmentReader(row, attached))
 	return matches || missing != "", err
 }
 
@@ -193,7 +193,7 @@ func (l *listing) visitCalls(ctx context.Context, visit func(*wire.Call) error) 
 			return err
 		}
 
-		read := l.notes.attachmentReader(ctx, row, attached)
+		read := l.notes.attachmentReader(row, attached)
 		if inSession, err := l.matchSession(row, read); !inSession || err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -27,6 +28,13 @@ type Ref struct {
 	Sum     []byte // SHA-256
 	Session string
 	Agent   string
+}
+
+// IsErasedBy reports whether one of the erasures covers the referenced attachment.
+func (ref *Ref) IsErasedBy(erased *entry.ErasureSet) bool {
+	var sum [32]byte
+	copy(sum[:], ref.Sum)
+	return erased.Covers(ref.Entry, ref.Session, ref.Agent, sum)
 }
 
 // FindText returns the text of the referenced attachment, or "" if it is not among the attachments.

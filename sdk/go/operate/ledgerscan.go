@@ -28,8 +28,8 @@ type ledgerScan struct {
 	first    int64                   // the node has pruned the entries before it
 	size     int64
 
-	oldest       entry.Entry      // the last one that was read; its index is 0 unless the node lacks earlier ones
-	erasedBefore map[string]int64 // by erased digest, session or agent: the index of its last erasure
+	oldest entry.Entry       // the last one that was read; its index is 0 unless the node lacks earlier ones
+	erased *entry.ErasureSet // of the entries that were read
 
 	// The tile that is being read, and its attachments by entry. Those are nil until one is needed.
 	tileStart, tileEnd int64
@@ -38,8 +38,8 @@ type ledgerScan struct {
 
 // newLedgerScan prepares a scan of size entries, of which those before first are pruned.
 func (f CopyFinder) newLedgerScan(first, size int64) *ledgerScan {
-	erased := map[string]int64{}
-	return &ledgerScan{region: f.Region, progress: f.Progress, first: first, size: size, erasedBefore: erased}
+	erased := entry.NewErasureSet(nil)
+	return &ledgerScan{region: f.Region, progress: f.Progress, first: first, size: size, erased: erased}
 }
 
 // isPrunedIndex reports whether a call's name is the index of a pruned entry. No index has leading zeros.
@@ -67,7 +67,9 @@ func (l *ledgerScan) visitEntries(ctx context.Context, visit func(*entry.Entry, 
 
 		for _, recorded := range slices.Backward(entries) {
 			l.oldest = *recorded
-			l.recordErasure(recorded)
+			if erasure, erases := recorded.Erasure(); erases {
+				l.erased.Add(&erasure)
+			}
 			if err := visit(recorded, l.buildRow(recorded, followups)); err != nil {
 				return err
 			}
@@ -122,31 +124,10 @@ func (l *ledgerScan) buildRow(recorded *entry.Entry, followups map[int64]*calls.
 	return row
 }
 
-// recordErasure remembers what an entry erases, if anything. As in [entry.Erasure], that covers only earlier entries.
-func (l *ledgerScan) recordErasure(recorded *entry.Entry) {
-	erasure, _ := recorded.Erasure()
-	for _, sum := range erasure.Attachments {
-		name := fmt.Sprintf("sha256 %x", sum)
-		l.erasedBefore[name] = max(l.erasedBefore[name], recorded.Index)
-	}
-	if name := "session " + erasure.Session; erasure.Session != "" {
-		l.erasedBefore[name] = max(l.erasedBefore[name], recorded.Index)
-	}
-	if name := "agent " + erasure.Agent; erasure.Agent != "" {
-		l.erasedBefore[name] = max(l.erasedBefore[name], recorded.Index)
-	}
-}
-
-// isErased reports whether one of the entries read so far has erased an attachment.
-func (l *ledgerScan) isErased(ref *calls.Ref) bool {
-	bySum := l.erasedBefore[fmt.Sprintf("sha256 %x", ref.Sum)]
-	return ref.Entry < max(bySum, l.erasedBefore["session "+ref.Session], l.erasedBefore["agent "+ref.Agent])
-}
-
 // attachmentReader returns the reader for the attachments of the entry that is being visited.
 func (l *ledgerScan) attachmentReader(ctx context.Context) calls.ReadFunc {
 	return func(ref *calls.Ref) (text string, isErased bool, err error) {
-		if l.isErased(ref) {
+		if ref.IsErasedBy(l.erased) {
 			return "", true, nil
 		}
 		if l.attachments == nil {
