@@ -135,10 +135,10 @@ docs: ## Build the searchable manual into bin/manual/
 	@python3 scripts/manual/build.py
 
 # One package runs at a time, because some of them write parts of the same page.
-docs-generate: ## Regenerate the reference pages: commands, configuration, rules, errors, metrics and HTTP API
+docs-generate: ## Regenerate the reference pages: help, configuration, rules, errors, metrics and HTTP API
 	$(GO) test -vet off -p 1 -run 'Document$$|^TestDocument|^TestOpenAPI$$' \
 		./pci ./fsm ./protocol/certificate ./p2p ./gossip ./node/api ./sim/scale ./cmd/bizra ./cmd/bizra-sim/... ./test/repo -rewrite
-	$(GO) -C storage/lake test -vet off -run '^TestCLIDocument$$' ./cmd/bizra-lake -rewrite
+	$(GO) -C storage/lake test -vet off -run '^TestHelpDocument$$' ./cmd/bizra-lake -rewrite
 
 .PHONY: image
 image: PLATFORMS = linux/$(shell $(GO) env GOARCH)

@@ -27,7 +27,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-var rewriteGolden = flag.Bool("rewrite-golden", false, "write testdata/*.golden anew; see CONTRIBUTING.md for when")
+var rewriteGolden = flag.Bool("rewrite-golden", false, "write testdata/*.golden anew; see docs/design/changing.md")
 
 const (
 	goldenCommands = 10_000

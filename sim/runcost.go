@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -77,7 +77,7 @@ func processCPUTime() time.Duration {
 // peakMemory returns the peak memory of this process in bytes. On Linux it reads /proc, because getrusage includes the
 // program that started this one.
 func peakMemory() int64 {
-	if peak := proc.Bytes("self/status", "VmHWM"); peak > 0 {
+	if peak := procfs.Bytes("self/status", "VmHWM"); peak > 0 {
 		return peak
 	}
 
@@ -95,8 +95,8 @@ func peakMemory() int64 {
 func describeMachine() report.Machine {
 	return report.Machine{
 		CPUs:   runtime.GOMAXPROCS(0),
-		Model:  proc.Field("cpuinfo", "model name"),
-		Memory: proc.Bytes("meminfo", "MemTotal"),
+		Model:  procfs.Field("cpuinfo", "model name"),
+		Memory: procfs.Bytes("meminfo", "MemTotal"),
 		Go:     runtime.Version(),
 		OS:     runtime.GOOS,
 		Arch:   runtime.GOARCH,

@@ -26,7 +26,7 @@ const (
 	// These add something, or change a setting that the same command changes back. They refuse to overwrite a file.
 	changingCommands = `
 		access register, access token, agent reset, approve, constitution upgrade, dev, federation child add,
-		federation new, guard,
+		guard,
 		hook export, hook flush, hook mode, hook sign, keygen, ledger backup, man, market buy, market reprice, mcp,
 		kubernetes pause, kubernetes prepare, kubernetes setup, kubernetes test,
 		memory add, memory import, memory serve, models add, models calibrate, models share, node, pattern find,

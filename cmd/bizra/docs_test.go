@@ -17,13 +17,8 @@ import (
 
 const reference = "../../docs/reference/"
 
-// TestCLIDocument compares the reference with the commands and their options.
-func TestCLIDocument(t *testing.T) {
-	manual.CheckPart(t, reference+"commands.md", "bizra", manual.Commands(newRootCommand()))
-}
-
-// TestHelpDocument compares the output of --help with a golden file, for every command. The reference cannot show a
-// change in how cobra and pflag print it.
+// TestHelpDocument compares the output of --help with a golden file, for every command. `make docs` builds the command
+// reference from that file.
 func TestHelpDocument(t *testing.T) {
 	useEmptyHome(t)
 	cobra.EnableCommandSorting = false // as in main

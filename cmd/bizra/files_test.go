@@ -47,7 +47,6 @@ func TestCommands_RefuseBlankValues(t *testing.T) {
 		{"check", "--agent", "", "ls"},
 		{"replay", "--constitution", ""},
 		{"hook", "test", "--constitution", "", "-"},
-		{"federation", "new", "--name", "acme", "--region-names", "eu", "--out", "acme", "--constitution", ""},
 		{"mcp", "--data-dir", "", "--local", "--", "true"},
 	} {
 		wantExit(t, root.ExitUsage, "is empty", args...)

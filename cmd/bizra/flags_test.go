@@ -41,7 +41,7 @@ func TestFlags_ParseDaysAndCommaLists(t *testing.T) {
 	}
 }
 
-// TestFlags_UseConsistentNamesAndTypes checks the names in CONTRIBUTING.md: no option has a synonym, and options of one
+// TestFlags_UseConsistentNamesAndTypes checks the names in docs/design/changing.md: no option has a synonym, and options of one
 // name have one type.
 func TestFlags_UseConsistentNamesAndTypes(t *testing.T) {
 	synonyms := map[string]string{

@@ -21,12 +21,14 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/newfederation"
 )
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){
-		"bizra":       func() { os.Exit(mainCode()) },
-		"bizra-guard": func() {}, // `bizra up --hook-only` copies it
+		"bizra":         func() { os.Exit(mainCode()) },
+		"bizra-guard":   func() {}, // `bizra up --hook-only` copies it
+		"newfederation": newfederation.Main,
 		"bizra-hook": func() {
 			os.Exit(hook.Run(context.Background(), hook.Options{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 		},

@@ -202,7 +202,7 @@ func TestMentions_NameExistingCommandsAndFlags(t *testing.T) {
 	}
 
 	// Decisions are history, so they may name commands of their time.
-	skipped := strings.Fields(".git .venv bin dist node_modules testdata tests decisions")
+	skipped := strings.Fields(".git .venv bin dist node_modules testdata tests")
 	kinds := strings.Fields(".go .md .html .sh .py .ts .yaml .tpl")
 	project := os.DirFS("../..")
 	checked := 0

@@ -28,20 +28,6 @@ func TestSuggest_AdvisesOnGuessesAndLookalikes(t *testing.T) {
 	}
 }
 
-func TestSuggest_NamesSuccessorOfRenamedCommand(t *testing.T) {
-	for old, successor := range suggest.RenamedCommands() {
-		if err := checkMention(newRootCommand(), successor); err != nil {
-			t.Errorf("the successor of bizra %s: %v", old, err)
-		}
-
-		var out strings.Builder
-		code := run(t.Context(), strings.Fields(old), nil, &out, &out)
-		if code != root.ExitUsage || !strings.Contains(out.String(), "`bizra "+successor+"`") {
-			t.Errorf("bizra %s: exit code %d and %q, want the advice %q", old, code, out.String(), successor)
-		}
-	}
-}
-
 func TestComplete_AddsFlagsThatSelectNodeAndKeys(t *testing.T) {
 	const (
 		step   = "session step s1 --node http://a:1,http://b:1 --key a;b.key"

@@ -166,7 +166,7 @@ func TestVerify_MatchesBundleVectors(t *testing.T) {
 	}
 }
 
-// forger makes the vectors. It has all keys. The verdicts are written by hand.
+// forger makes the vectors. It has all keys. The verdicts are written out, not computed.
 type forger struct {
 	bundleVectors
 	t *testing.T

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/testregion"
 )

@@ -12,7 +12,7 @@ import (
 
 // In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a
 // document with a proof. The regions then agree on one in numbered rounds, with a prepare and a commit phase as in
-// Tendermint. Each step is an entry of the region's ledger, which the other regions follow. docs/spec/protocol.md
+// Tendermint. Each step is an entry of the region's ledger, which the other regions follow. docs/spec/attestation.md
 // has the rules and explains why they are safe. Package consensus/amend decides when to take which step.
 
 // preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
@@ -85,7 +85,7 @@ func (c *Choice) AcceptsLoss(r *federation.Region, next *federation.Document, lo
 	}
 
 	// The lock may have grown since an operator approved, so each approval counts only up to the size that it specifies
-	// (decision 0050).
+	// (docs/design/reasons.md#a-loss-needs-an-informed-operator).
 	isTooLow := func(a Approval) bool { return a.DropsUpTo < locked }
 	covering := Choice{Approvals: slices.DeleteFunc(slices.Clone(c.Approvals), isTooLow)}
 	return slices.Contains(covering.Approved(r), next.Digest())

@@ -24,6 +24,6 @@
 // # Repeated passages
 //
 // [FindRepeats] finds word sequences that occur in several texts. It finds exact matches only. For n words, it takes
-// O(n log n) time and O(n) memory in the worst case; see docs/agents/prompt-injection.md. Regions never run
+// O(n log n) time and O(n) memory in the worst case; see docs/design/reasons.md. Regions never run
 // it while applying an entry.
 package ntu

@@ -115,7 +115,7 @@ func create(dir, name string, regions, voters int) error {
 
 // Config configures a [Federation].
 type Config struct {
-	Dir      string // has the voters' data directories and the operators' keys, as from `bizra federation new`
+	Dir      string // has the voters' data directories and the operators' keys
 	Document *federation.Document
 	// HTTP is HOST:PORT of the first node. The others take the next ports; with port 0, all take any free one. If it is
 	// "", the nodes listen where they did before, or else on the first free ports from 8420 on.

@@ -508,7 +508,6 @@ const VotersMax = 5
 //   - There are 1 to [RegionsMax] regions with distinct names, sorted by name.
 //   - Each region has 1, 3 or 5 bootstrap voters.
 //   - No key appears twice, because each key must have only one role.
-//   - No region has a market if registration is open.
 func (d *Document) Check() error {
 	if _, err := constitution.ParseCanonical(d.Constitution.Canonical()); err != nil {
 		return fmt.Errorf("federation document: %w", err)

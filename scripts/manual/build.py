@@ -29,8 +29,15 @@ WEIGHTS = {"Reference": 0.6, "Specification": 0.25, "Internals": 0.25}
 # that links to it.
 APPENDICES = {
     DOCS / "architecture.md": [DOCS / "spec/safety.md", DOCS / "spec/model/README.md", DOCS / "spec/twins.md"],
-    ROOT / "CONTRIBUTING.md": [DOCS / "spec/decisions/README.md"],
 }
+
+# The command reference is built from the output of --help, which tests keep in these files. It follows cli.md.
+COMMANDS = "reference/commands.md"
+HELP_FILES = [
+    ROOT / "cmd/bizra/testdata/help.txt",
+    ROOT / "cmd/bizra-sim/internal/commands/testdata/help.txt",
+    ROOT / "storage/lake/cmd/bizra-lake/testdata/help.txt",
+]
 
 # Code is matched first, so that what looks like a link in it stays as it is.
 CODE_OR_LINK = re.compile(
@@ -63,12 +70,21 @@ def place(file):
     return file.relative_to(DOCS if file.is_relative_to(DOCS) else ROOT)
 
 
-def folded_pages(page):
-    """Yields the pages that fold under a page, with their depth: its appendices, and their numbered pages."""
-    for appendix in APPENDICES.get(page, []):
-        yield appendix, 1
-        for numbered in sorted(appendix.parent.glob("[0-9]*.md")):
-            yield numbered, 2
+def command_reference() -> str:
+    """Returns a page with the help of each command that its parent lists."""
+    helps: dict[str, str] = {}
+    for file in HELP_FILES:
+        parts = re.split(r"^\$ (.+) --help\n", file.read_text(), flags=re.MULTILINE)
+        helps.update(zip(parts[1::2], parts[2::2], strict=True))
+
+    sections = ["# Command reference\n"]
+    listed = set()
+    for command, text in helps.items():
+        parent, _, name = command.rpartition(" ")
+        if not parent or (parent in listed and f"\n  {name} " in helps[parent]):
+            listed.add(command)
+            sections.append(f"## {command}\n\n```text\n{text.strip()}\n```\n")
+    return "\n".join(sections)
 
 
 def read_contents():
@@ -83,10 +99,13 @@ def read_contents():
             pages[page] = WEIGHTS.get(name, 1)
             summary.append(f"- [{title}]({place(page)})")
 
-            for child, depth in folded_pages(page):
+            if page == DOCS / "reference/cli.md":
+                summary.append(f"- [Command reference]({COMMANDS})")
+
+            for child in APPENDICES.get(page, []):
                 pages[child] = pages[page]
                 heading = child.read_text().splitlines()[0].lstrip("# ")
-                summary.append(f"{'  ' * depth}- [{heading}]({place(child)})")
+                summary.append(f"  - [{heading}]({place(child)})")
 
     return "\n".join(summary), pages
 
@@ -139,6 +158,7 @@ def broken_links():
 def main():
     summary, pages = read_contents()
     weights = {str(place(page).with_suffix(".html")): weight for page, weight in pages.items()}
+    weights[COMMANDS.replace(".md", ".html")] = WEIGHTS["Reference"]
     for page in pages:
         if not page.is_file():
             sys.exit(f"docs/README.md lists {os.path.relpath(page)}, which does not exist")
@@ -146,6 +166,7 @@ def main():
     with tempfile.TemporaryDirectory() as work:
         book = shutil.copytree(HERE, Path(work) / "book")
         write(book / "src/SUMMARY.md", summary.encode())
+        write(book / "src" / COMMANDS, command_reference().encode())
         write(book / "weights.js", f"window.pageWeights = {json.dumps(weights)};".encode())
         for page in pages:
             copy_page(page, pages, book / "src")

@@ -13,7 +13,7 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"golang.org/x/sys/unix"
 
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
 	"github.com/bizra/bizra/sim"
 )
 
@@ -25,14 +25,14 @@ const GiB = 1 << 30
 func FreeMemory() int64 {
 	free := uint64(math.MaxInt64)
 	if installed, err := memlimit.FromSystem(); err == nil {
-		free = estimateAvailable(installed, proc.Bytes("meminfo", "MemAvailable"))
+		free = estimateAvailable(installed, procfs.Bytes("meminfo", "MemAvailable"))
 	}
 	if limit, err := memlimit.FromCgroup(); err == nil {
 		free = min(free, limit)
 	}
 
 	var addresses unix.Rlimit
-	reserved := proc.Bytes("self/status", "VmSize")
+	reserved := procfs.Bytes("self/status", "VmSize")
 	if reserved > 0 && unix.Getrlimit(unix.RLIMIT_AS, &addresses) == nil {
 		free = min(free, addresses.Cur-uint64(reserved))
 	}

@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 

@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/newfederation"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -33,14 +36,27 @@ type receipt struct {
 	at        time.Time
 }
 
+// writeFederation gives the federation the default constitution of the program, which may be an earlier release.
+func writeFederation(ctx context.Context, bizra, dir string, regions []string, voters int) error {
+	law, err := exec.CommandContext(ctx, bizra, "constitution", "show", "--default").Output() //nolint:gosec // the caller's
+	if err != nil {
+		return err
+	}
+
+	file := dir + ".yaml"
+	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(file, law, 0o600)); err != nil {
+		return err
+	}
+	return newfederation.Run("--name", "bench", "--region-names", strings.Join(regions, ","),
+		"--voters", fmt.Sprint(voters), "--constitution", file, "--out", dir)
+}
+
 // startFederation creates a federation in a directory, starts its voters and waits until they can serve.
 func startFederation(ctx context.Context, opts options, kind setup, dir string) (_ *federation, err error) {
 	names := strings.Split("abcdefghij", "")[:kind.regions()]
 
-	create := exec.CommandContext(ctx, opts.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
-		"--region-names", strings.Join(names, ","), "--voters", fmt.Sprint(kind.voters()), "--out", dir)
-	if out, err := create.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("make a federation: %w\n%s", err, out)
+	if err := writeFederation(ctx, opts.bizra, dir, names, kind.voters()); err != nil {
+		return nil, fmt.Errorf("make a federation: %w", err)
 	}
 
 	started := &federation{setup: kind, await: opts.await}

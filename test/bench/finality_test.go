@@ -11,7 +11,7 @@ import (
 	"github.com/cometbft/cometbft/crypto/ed25519"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/test/kit/proc"
 )
 
 // Each of four requests is committed after 100 ms, and has its certificate 400 ms later.

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -230,7 +230,7 @@ func (o *overload) printLine(ctx context.Context, out io.Writer, at, period time
 	// Pages of mapped files are left out, because the system can take them back.
 	var memory int64
 	for _, pid := range o.pids() {
-		memory = max(memory, proc.Bytes(fmt.Sprintf("%d/status", pid), "RssAnon"))
+		memory = max(memory, procfs.Bytes(fmt.Sprintf("%d/status", pid), "RssAnon"))
 	}
 
 	accepted, cost, err := o.takeAccepted()

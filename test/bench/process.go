@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
+	"github.com/bizra/bizra/test/kit/proc"
 )
 
 // start starts this program as one of the measured servers. The first word of command selects the server. Its output
@@ -112,7 +113,7 @@ func (r *region) idle(ctx context.Context, wait time.Duration) (cost idleCost, e
 	cost.Wakeups = float64(wakeupsOf(leader)-wakeups) / seconds
 	cost.LoopbackBytes = float64(loopbackBytes()-traffic) / seconds
 	for _, voter := range r.voters {
-		cost.MemoryBytes = max(cost.MemoryBytes, proc.Bytes(fmt.Sprintf("%d/status", voter.PID()), "VmRSS"))
+		cost.MemoryBytes = max(cost.MemoryBytes, procfs.Bytes(fmt.Sprintf("%d/status", voter.PID()), "VmRSS"))
 	}
 	return cost, nil
 }
@@ -121,7 +122,7 @@ func (r *region) idle(ctx context.Context, wait time.Duration) (cost idleCost, e
 func wakeupsOf(pid int) (sum int64) {
 	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	for _, thread := range threads {
-		field := proc.Field(fmt.Sprintf("%d/task/%s/status", pid, thread.Name()), "voluntary_ctxt_switches")
+		field := procfs.Field(fmt.Sprintf("%d/task/%s/status", pid, thread.Name()), "voluntary_ctxt_switches")
 		switches, _ := strconv.ParseInt(field, 10, 64) // the thread may have ended
 		sum += switches
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
 )
 
 // report contains all results of a run.
@@ -116,7 +116,7 @@ func median(sorted []float64) float64 {
 
 func (r *report) describe(o options, systems []*entrant) {
 	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease") // the report can do without it
-	r.Processor = proc.Field("cpuinfo", "model name")
+	r.Processor = procfs.Field("cpuinfo", "model name")
 	r.Kernel = strings.TrimSpace(string(kernel))
 	r.Processors = runtime.NumCPU()
 	r.Go = runtime.Version()

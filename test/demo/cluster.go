@@ -9,12 +9,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/newfederation"
+	"github.com/bizra/bizra/test/kit/proc"
 )
 
-// Files that `bizra federation new` writes.
+// Files that [newfederation.Run] writes.
 const (
 	dirFederation   = "demo"
 	fileDocument    = dirFederation + "/federation.json"
@@ -101,7 +102,7 @@ func (c *cluster) asOperator() string {
 }
 
 func (d *demo) startRegions(ctx context.Context) error {
-	_, err := d.execute(ctx, "bizra federation new --name demo --region-names a,b,c,d --voters 3 --out "+dirFederation)
+	err := newfederation.Run("--name", "demo", "--region-names", "a,b,c,d", "--out", filepath.Join(d.dir, dirFederation))
 	if err != nil {
 		return err
 	}

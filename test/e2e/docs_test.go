@@ -26,10 +26,9 @@ event PreToolUse t1 'go test ./...' && event PostToolUse t1 'go test ./...'
 event PreToolUse t2 'rm -rf ~/Documents'
 `
 
-// TestTours runs the tours in the documents one after the other, because they use the fixed port of `bizra dev`.
+// TestTours runs the tour in the guide to hooks. It uses the fixed port of `bizra dev`, so it is not parallel.
 func TestTours(t *testing.T) {
 	newReader(t).follow(readTour(t, "docs/agents/hooks.md"), 8)
-	newReader(t).follow(readTour(t, "docs/agents/log.md"), 10)
 }
 
 // withoutDeadlines lets the commands of a document wait as long as a test does. A new read replica may also report

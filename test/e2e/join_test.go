@@ -129,7 +129,7 @@ func TestJoin_WithInvitation(t *testing.T) {
 	} {
 		dataDir := filepath.Join(dir, "refused")
 		_, errOut, code := r.Bizra(append(args, "--data-dir", dataDir)...)
-		if code == 0 || !strings.Contains(errOut, says) || strings.Contains(errOut, "federation new") || exists(dataDir) {
+		if code == 0 || !strings.Contains(errOut, says) || exists(dataDir) {
 			t.Errorf("bizra %v: exit code %d, a data directory is left: %t, %s; want %q", args, code, exists(dataDir), errOut, says)
 		}
 	}

@@ -25,7 +25,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -314,7 +314,7 @@ func TestPeerPort_ForgetsThrowawayKeys(t *testing.T) {
 	const keys, growthMax = 1000, 150 << 20
 
 	voter := Bootstrap(t, Options{Voters: 1}).Voters[0]
-	memory := func() int64 { return proc.Bytes(fmt.Sprintf("%d/status", voter.Process().PID()), "RssAnon") }
+	memory := func() int64 { return procfs.Bytes(fmt.Sprintf("%d/status", voter.Process().PID()), "RssAnon") }
 	before := memory()
 	for range keys {
 		announceAndLeave(t, voter)

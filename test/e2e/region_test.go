@@ -15,11 +15,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/newfederation"
+	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -40,7 +41,7 @@ type Options struct {
 	Flags  []string // further flags of every `bizra node`
 	Closed bool     // HTTP needs a token, as by default; the kit then reads a node's status from its socket
 
-	Federation []string // further flags of `bizra federation new`
+	Federation []string // further flags of [newfederation.Run]
 }
 
 // Region is a region of real processes in a temporary directory.
@@ -51,7 +52,7 @@ type Region struct {
 	flags  []string
 	closed bool
 
-	Dir      string // created by `bizra federation new`
+	Dir      string // created by [newfederation.Run]
 	Name     string
 	Document string // path
 	Operator string // path of the operator's key
@@ -118,8 +119,13 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 		regions = append(regions, r)
 	}
 
-	regions[0].MustBizra(append([]string{"federation", "new", "--name", o.Name, "--region-names", strings.Join(names, ","), "--voters", fmt.Sprint(o.Voters), "--out", dir},
-		o.Federation...)...)
+	flags := []string{"--name", o.Name, "--region-names", strings.Join(names, ","), "--voters", fmt.Sprint(o.Voters), "--out", dir}
+	if o.Binary != "" { // an earlier release has another default constitution
+		law := filepath.Join(t.TempDir(), "constitution.yaml")
+		check.NoError(t, os.WriteFile(law, []byte(regions[0].MustBizra("constitution", "show", "--default")), 0o600))
+		flags = append(flags, "--constitution", law)
+	}
+	check.NoError(t, newfederation.Run(append(flags, o.Federation...)...))
 	return regions
 }
 

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -58,7 +58,7 @@ func cpuTimeOf(pid int) time.Duration {
 	return time.Duration(used.Nano())
 }
 
-func peakMiBOf(pid int) int64 { return proc.Bytes(fmt.Sprint(pid, "/status"), "VmHWM") >> 20 }
+func peakMiBOf(pid int) int64 { return procfs.Bytes(fmt.Sprint(pid, "/status"), "VmHWM") >> 20 }
 
 // measure runs a job, if it is selected. The job returns the cost of its client.
 func (t *costTable) measure(name string, job func() jobCost) {

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/corpus"
 	"github.com/bizra/bizra/test/kit/netlab"
+	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/program"
 )
 

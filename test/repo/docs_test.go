@@ -10,10 +10,10 @@ import (
 )
 
 // missingCommands finds make targets, commands of bizra and scenarios that a document names and the repository lacks. A
-// test of cmd/bizra keeps the list of commands in docs/reference/commands.md current.
+// test of cmd/bizra keeps the list of commands in its help.txt current.
 func missingCommands(t *testing.T, root, document string) (findings []string) {
 	makefile := read(t, root, "Makefile")
-	commands := read(t, root, "docs/reference/commands.md")
+	commands := read(t, root, "cmd/bizra/testdata/help.txt")
 	scenarios := files(t, root, `^sim/scenarios/`)
 	checks, benchmarks := read(t, root, "test/tools/check.sh"), read(t, root, "test/tools/bench.sh")
 	for _, kind := range []struct {
@@ -27,7 +27,7 @@ func missingCommands(t *testing.T, root, document string) (findings []string) {
 		{"WHAT=([a-z]+)", func(name string) bool { return strings.Contains(benchmarks, "\n"+name+")") }},
 		{
 			"`(bizra(?: [a-z]+)+)",
-			func(name string) bool { return strings.Contains(commands, "## "+name+"\n") },
+			func(name string) bool { return strings.Contains(commands, "$ "+name+" --help\n") },
 		},
 		{
 			"--scenario ([a-z0-9-]+)",
@@ -54,11 +54,11 @@ func TestDocs_NameExistingCommandsAndTests(t *testing.T) {
 	}
 
 	root := plant(t, map[string]string{
-		"Makefile":                   "\ntest-all: build\n",
-		"docs/reference/commands.md": "### bizra market show\n## bizra verify\n",
-		"sim/scenarios/calm.yaml":    "",
-		"test/tools/check.sh":        "\nrace)",
-		"test/tools/bench.sh":        "\netcd)",
+		"Makefile":                    "\ntest-all: build\n",
+		"cmd/bizra/testdata/help.txt": "$ bizra market show --help\n$ bizra verify --help\n",
+		"sim/scenarios/calm.yaml":     "",
+		"test/tools/check.sh":         "\nrace)",
+		"test/tools/bench.sh":         "\netcd)",
 		"doc.md": "`make test-all` `make test` `make check-race` `make check-walk` WHAT=etcd WHAT=luck " +
 			"`bizra verify FILE` `bizra market show --json` `bizra market rob` --scenario calm --scenario storm",
 	})
@@ -112,6 +112,7 @@ func TestDocs_CiteExistingTests(t *testing.T) {
 	expectNone(t, missingTests(t, repository, "docs/security.md"))
 	expectNone(t, missingTests(t, repository, "docs/known-issues.md"))
 	expectNone(t, missingTests(t, repository, "CONTRIBUTING.md"))
+	expectNone(t, missingTests(t, repository, "docs/design/changing.md"))
 	root := plant(t, map[string]string{
 		"doc.md":    "`TestHere` `TestGone`",
 		"a_test.go": "package a\n\nfunc TestHere(t *testing.T) {}\n",

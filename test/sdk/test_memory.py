@@ -119,7 +119,7 @@ def workstation(owner: str, node: dict[str, str], operator: Path) -> Iterator[Wo
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[dict[str, str]]:
     team = ["--name", "acme", "--region-names", "eu", "--voters", "1", "--out", str(tmp_path / "team")]
-    subprocess.run(["bizra", "federation", "new", *team], check=True)
+    subprocess.run(["newfederation", *team], check=True)
     local = ["--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0", "--open-http"]
     command = ["bizra", "node", "--data-dir", str(tmp_path / "team/eu-1"), *local]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as voter:

@@ -6,7 +6,8 @@ cd "$(dirname "$0")/../.."
 PATH=$PWD/bin:$PATH
 corpus=$PWD/guard/testdata/corpus.jsonl
 
-# This runs first, because Go's caches are in the real home directory.
+# These run first, because Go's caches are in the real home directory.
+"${GO:-go}" build -o bin/ ./test/newfederation
 timings=$("${GO:-go}" test -vet off -run '^$' -bench '^BenchmarkEvaluate$' -benchtime 20000x -count 50 ./governance/fate)
 
 work=$(mktemp -d)
@@ -22,7 +23,7 @@ fail() {
 
 # start REGION OPTION... creates a region of one voter and runs it.
 start() {
-	bizra federation new --name gates --region-names "$1" --voters 1 --out "$1" "${@:2}" >/dev/null
+	newfederation --name gates --region-names "$1" --voters 1 --out "$1" "${@:2}"
 	bizra node --data-dir "$1/$1-1" --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --open-http --min-free 0 --log-level error >"$1/out" &
 	node="$node $!"
 	until grep -qs '^listening ' "$1/out"; do

@@ -22,6 +22,7 @@ if [ "$wanted" != "$(cat "$venv/installed" 2>/dev/null)" ]; then
 	echo "$wanted" >"$venv/installed"
 fi
 export PATH=$venv/bin:$PATH
+"${GO:-go}" build -o bin/ ./test/newfederation
 
 failed=
 run() { # one failure does not hide the others
@@ -34,7 +35,7 @@ if [ "${1-}" != python ]; then
 	run test/sdk/workstation npm test --silent --prefix sdk/typescript # runs tsc first
 fi
 if [ $# -eq 0 ]; then
-	run env -C sdk/python ruff check --config pyproject.toml . ../../examples ../../test/sdk ../../test/sdk/workstation ../../test/tools/gguf_from_hub.py
+	run env -C sdk/python ruff check --config pyproject.toml . ../../examples ../../test/sdk ../../test/sdk/workstation ../../test/tools/{gguf_from_hub,attacks}.py
 	run env -C sdk/python mypy --strict
 	if ! cmp -s test/sdk/{package-lock.json,node_modules/.installed}; then # MCP clients and servers
 		npm ci --prefix test/sdk --ignore-scripts --no-audit --no-fund --loglevel error

@@ -378,11 +378,6 @@ func (a *audit) nextCertificate(ctx context.Context) (note []byte, size int64, e
 		}
 
 		page, err := a.cfg.Source.Certificates(ctx, a.listedTo, wire.CertificatesMax)
-		if errors.Is(err, wire.ErrNotFound) {
-			// An older node does not have this route.
-			page = &wire.Certificates{}
-			err = nil
-		}
 		if err != nil {
 			return nil, 0, err
 		}

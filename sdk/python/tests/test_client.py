@@ -27,6 +27,10 @@ def bizra(*args: Any) -> str:
     return subprocess.run(["bizra", *args], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
+def new_federation(*args: Any) -> None:
+    subprocess.run(["newfederation", *args], check=True)
+
+
 @contextmanager
 def serving(*args: Any) -> Iterator[str]:
     """Runs a command of bizra that listens, and returns its URL."""
@@ -120,7 +124,7 @@ def test_branches_merge_and_rollback(federation: tuple[str, Path]) -> None:
 
 
 def test_only_the_signer_gets_a_bundle(tmp_path: Path) -> None:
-    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
+    new_federation("--name", "f", "--region-names", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
     with serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url:
         with Client(Key(), url) as signer:
             receipt = signer.open()
@@ -194,7 +198,7 @@ def test_one_call_is_one_proof(federation: tuple[str, Path]) -> None:
 
 
 def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
-    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--out", tmp_path)
+    new_federation("--name", "f", "--region-names", "eu", "--voters", "1", "--out", tmp_path)
     key = Key()
     node = serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http")
     with node as url, Client(key, url) as c:

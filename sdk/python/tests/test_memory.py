@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from test_client import SDK, bizra, serving
+from test_client import SDK, bizra, new_federation, serving
 from workstation import SOURCE
 
 from bizra import configure
@@ -20,7 +20,7 @@ from bizra.client import ApprovalNeeded, AsyncClient, Client, DegradedSearchWarn
 def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Client]]:
     """Ada's agent, her key for approvals, and Bo's agent, in a region that is closed to strangers."""
     folder, keys = tmp_path_factory.mktemp("team"), {"ada": Key(), "signer": Key(), "bo": Key()}
-    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--out", folder)
+    new_federation("--name", "f", "--region-names", "eu", "--voters", "1", "--out", folder)
     with serving("node", "--data-dir", folder / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http") as url:
         register = "access", "register", "--node", url, "--operator-key", folder / "operators/eu.key", "--owner"
         bizra(*register, "ada", "--approver", "signer=" + keys["signer"].public)
@@ -106,7 +106,7 @@ def test_recall_reads_several_pages(team: dict[str, Client]) -> None:
 
 
 def test_recall_warns_if_search_is_degraded(tmp_path: Path) -> None:
-    bizra("federation", "new", "--name", "f", "--region-names", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
+    new_federation("--name", "f", "--region-names", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
     node = "node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http"
     closed_port = "--embeddings", "http://127.0.0.1:1/v1/embeddings", "--embeddings-model", "small"
     with serving(*node, *closed_port) as url, Client(Key(), url) as client:

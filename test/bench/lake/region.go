@@ -12,9 +12,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/newfederation"
+	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -24,10 +25,9 @@ const (
 )
 
 // startRegion starts the only voter of the region in dir, which it bootstraps if necessary.
-func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
+func startRegion(bizra, dir string) (*proc.Node, error) {
 	if _, err := os.Stat(dir); err != nil {
-		args := []string{"federation", "new", "--name", "bench", "--region-names", "a", "--voters", "1", "--out", dir}
-		if _, err := run(ctx, bizra, args...); err != nil {
+		if err := newfederation.Run("--name", "bench", "--region-names", "a", "--voters", "1", "--out", dir); err != nil {
 			return nil, err
 		}
 	}

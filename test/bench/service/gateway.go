@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/test/kit/proc"
 )
 
 const (

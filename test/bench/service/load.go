@@ -15,7 +15,7 @@ import (
 
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/test/kit/proc"
 )
 
 const (

@@ -20,7 +20,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/internal/procfs"
 )
 
 func main() {
@@ -89,7 +89,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 
 	fmt.Fprintf(stdout, "%s, %d processors, programs of %s\n\n",
-		proc.Field("cpuinfo", "model name"), runtime.NumCPU(), opts.programs)
+		procfs.Field("cpuinfo", "model name"), runtime.NumCPU(), opts.programs)
 	if opts.liteLLM != "" {
 		return withService(ctx, opts, func(s *service) error { return s.gateway(ctx, stdout, opts) })
 	}

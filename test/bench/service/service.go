@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/test/kit/newfederation"
 )
 
 // service is the service of a user who exists only for the benchmark.
@@ -82,8 +83,8 @@ func (s *service) start(ctx context.Context) error {
 		return err
 	}
 
-	_, err = s.bizra(ctx, "federation", "new", "--name", "local", "--region-names", "local", "--voters", "1",
-		"--constitution", "policy.yaml", "--out", "bootstrapped")
+	err = newfederation.Run("--name", "local", "--region-names", "local", "--voters", "1",
+		"--constitution", filepath.Join(s.home, "policy.yaml"), "--out", filepath.Join(s.home, "bootstrapped"))
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/newfederation"
 	"github.com/bizra/bizra/test/kit/program"
 )
 
@@ -35,7 +37,7 @@ func newRegion(t *testing.T, voters int) *region {
 	program.Build(t, dir, "bizra")
 
 	r := &region{t: t, dir: dir, bizra: filepath.Join(dir, "bizra")}
-	r.run("federation", "new", "--name", "demo", "--region-names", "eu", "--voters", fmt.Sprint(voters), "--open-registration", "--out", filepath.Join(dir, "demo"))
+	check.NoError(t, newfederation.Run("--name", "demo", "--region-names", "eu", "--voters", fmt.Sprint(voters), "--open-registration", "--out", filepath.Join(dir, "demo")))
 	return r
 }
 

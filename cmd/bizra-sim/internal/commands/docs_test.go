@@ -2,25 +2,24 @@ package commands
 
 import (
 	"io"
-	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/manual"
 )
 
-func TestCLIDocument(t *testing.T) {
-	manual.CheckPart(t, "../../../../docs/reference/commands.md", "bizra-sim", manual.Commands(newRootCommand("dev")))
-}
-
-// TestHelpDocument compares the output of --help with golden files. The generated reference omits what pflag adds.
+// TestHelpDocument compares the output of --help with a golden file. `make docs` builds the command reference from it.
 func TestHelpDocument(t *testing.T) {
 	root := newRootCommand("dev")
-	for _, cmd := range append(root.Commands(), root) {
-		args := strings.Fields(cmd.CommandPath() + " --help")[1:]
-		var out strings.Builder
-		check.Equal(t, run(t.Context(), "dev", args, &out, io.Discard), exitOK)
-		manual.CheckFile(t, filepath.Join("testdata", "help", cmd.Name()+".txt"), out.String())
+	var pages strings.Builder
+	for _, cmd := range append([]*cobra.Command{root}, root.Commands()...) {
+		line := cmd.CommandPath() + " --help"
+		pages.WriteString("$ " + line + "\n")
+		check.Equal(t, run(t.Context(), "dev", strings.Fields(line)[1:], &pages, io.Discard), exitOK)
+		pages.WriteString("\n")
 	}
+	manual.CheckFile(t, "testdata/help.txt", pages.String())
 }

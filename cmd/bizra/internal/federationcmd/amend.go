@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -79,6 +80,26 @@ func (opts *amendOptions) amend(
 			err)
 	}
 	return next, newKeys, err
+}
+
+// parseVoterAddresses returns the values of --address NODE=MULTIADDR, by the name of the node.
+func parseVoterAddresses(given []string) (map[string][]string, error) {
+	addresses := map[string][]string{}
+	for _, text := range given {
+		voter, address, ok := strings.Cut(text, "=")
+		if !ok {
+			return nil, usage.Errorf("--address %q: must be NODE=MULTIADDR, such as eu-1=/ip4/192.0.2.1/tcp/4420",
+				text)
+		}
+
+		address = p2p.FromHostPort(address)
+		if err := federation.CheckAddresses([]string{address}); err != nil {
+			return nil, usage.Errorf("--address %q: %w", text, err)
+		}
+		addresses[voter] = append(addresses[voter], address)
+	}
+
+	return addresses, nil
 }
 
 // marketOptions describe a region's market.

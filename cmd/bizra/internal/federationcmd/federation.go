@@ -27,7 +27,7 @@ func NewCmdFederation() *cobra.Command {
 	return cli.Group("federation", "View and change the federation document", "",
 		`  bizra federation show
   bizra federation propose --operators-needed 2`,
-		newCmdNew(), newCmdShow(),
+		newCmdShow(),
 		newCmdChild(),
 		newCmdPropose(), newCmdApprove())
 }

@@ -190,7 +190,7 @@ func (opts *loginOptions) nameOperator(cmd *cobra.Command, mine *login.Context) 
 	}
 }
 
-// importLogin logs in with the files of `bizra federation new`.
+// importLogin logs in with a federation document and an operator's keys, such as those of `bizra dev`.
 func (opts *loginOptions) importLogin(cmd *cobra.Command, store login.Store) error {
 	if _, err := cli.OpenKey("operator-key", opts.operatorKey, "specify your key, "+
 		"such as operators/eu.key"); err != nil {

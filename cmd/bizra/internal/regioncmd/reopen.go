@@ -21,7 +21,8 @@ First reapply any changes that were lost in the recovery:
   - revocations and rotations of reusable invitations ("bizra access revoke", "bizra invite agent")
   - erasures of attachments ("bizra ledger erase") and memories ("bizra memory forget")
   - team removals ("bizra agent teams") and region rules ("bizra constitution apply")
-  - child removals ("bizra federation child remove") and revoked standing approvals ("bizra approve --end")`
+  - child removals ("bizra federation child remove") and revoked standing approvals ("bizra approve --end")
+  - the use of approvals: reject those whose calls have already run ("bizra approve ID --deny")`
 
 type reopenOptions struct {
 	target.Options

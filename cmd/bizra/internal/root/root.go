@@ -186,7 +186,8 @@ Exit codes:
   3  a proof or command was denied, a call was held, or a bundle or ledger is invalid
   4  signed, but another operator must also sign
   5  the backup is valid, but not up to date
-  6  the node's data directory is stale or corrupt; do not restart the node
+  6  the node was removed, or its data directory is stale, damaged or needs another release;
+     a restart alone does not help
   7  the bundle is valid, but its call was not allowed
   8  the bundle is valid, but the leader's analysis is not confirmed
   9  the bundle is signed with keys that have been replaced

@@ -1,9 +1,8 @@
-// Package suggest suggests the intended command for a mistyped, guessed or renamed one, and completes the commands in
+// Package suggest suggests the intended command for a mistyped or guessed one, and completes the commands in
 // messages with the user's flags. It never runs a suggestion.
 package suggest
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,7 +23,7 @@ func HintsForMissingCommands() map[string]string {
 		"sim|simulate|simulator|simulation": "the simulator is a separate binary: `bizra-sim --nodes 10000`",
 		"deny|reject|refuse":                "`bizra approve ID --deny` denies a pending call",
 		"allow|grant":                       "`bizra approve ID` approves a pending call",
-		"pending|waiting":                   "`bizra approve` lists pending approvals",
+		"pending|waiting|approvals":         "`bizra approve` lists pending approvals",
 		"start|init|setup|install|run|serve": "`bizra up` guards your agents, `bizra dev` starts a development " +
 			"cluster, and `bizra node` runs a single node",
 		"stop|uninstall":         "`bizra down` stops guarding your agents",
@@ -33,88 +32,30 @@ func HintsForMissingCommands() map[string]string {
 		"join|connect": "`bizra node --join` joins a peer network, and `bizra up --team` sends your " +
 			"agents' audit log to a region",
 		"logs|history|activity|calls|tail": "`bizra log` shows what agents did",
-		"web|dashboard|browse":             "`bizra ui` opens the web UI in a browser",
+		"web|dashboard|browse|open":        "`bizra ui` opens the web UI in a browser",
 		"observe|enforce": "`bizra hook mode observe` switches to audit mode, and `bizra hook mode enforce` resumes " +
 			"enforcement",
 		"rules|policy": "`bizra constitution` manages the policy",
 		"health|info": "`bizra status` shows the current state, and `bizra doctor` " +
 			"diagnoses problems",
-		"nodes|members":                         "`bizra status` lists the nodes",
-		"demo|cluster":                          "`bizra dev` starts a cluster on this machine",
-		"send|prove|proof":                      "`bizra submit` signs and submits proofs",
-		"lint|validate":                         "to validate a policy file, use `bizra check --constitution FILE`",
-		"key|keys":                              "`bizra keygen` creates a key",
-		"federation join":                       "`bizra node --join` joins a federation as a read replica",
-		"agent invite|region invite":            "`bizra invite ROLE` invites agents, workstations, nodes and users",
-		"agent add":                             "`bizra access register` adds an agent",
-		"agent remove|agent delete":             "`bizra access revoke` removes an agent",
-		"region list|region status|region show": "`bizra status` lists the voters and the regions",
-	}
-}
-
-// RenamedCommands returns the commands that took the place of earlier ones, both without "bizra".
-func RenamedCommands() map[string]string {
-	return map[string]string{
-		"agent register":       "access register ID=KEY",
-		"agent revoke":         "access revoke",
-		"approvals":            "approve",
-		"audit":                "ledger audit",
-		"backup":               "ledger backup",
-		"child":                "federation child",
-		"config":               "node --print-config",
-		"config check":         "node --check-config --config FILE",
-		"constitution default": "constitution show --default",
-		"constitution explain": "check --proof FILE",
-		"constitution lint":    "check --constitution FILE",
-		"constitution test":    "check --constitution FILE --cases PATH",
-		"constitution use":     "constitution apply",
-		"events":               "ledger watch",
-		"federation amend":     "federation propose",
-		"federation status":    "federation show",
-		"federation invite":    "invite read-replica",
-		"federation extend":    "invite region",
-		"fsck":                 "ledger audit --data-dir DIR",
-		"hook install":         "up --hook-only",
-		"hook uninstall":       "down --hook-only",
-		"hook open":            "log show ID --match FILE",
-		"hook status":          "status --verbose",
-		"log agents":           "agent list",
-		"market issue":         "market buy RESOURCE UNITS",
-		"market reassess":      "market reprice",
-		"open":                 "ui",
-		"models why":           "models explain",
-		"pattern elevate":      "pattern publish",
-		"peers":                "status",
-		"region nodes":         "status",
-		"region promote":       "invite voter",
-		"region replace":       "invite voter --replace NAME",
-		"region remove":        "access revoke",
-		"restore":              "region recover",
-		"session history":      "session show",
-		"text":                 "log show DIGEST --with-attachments",
-		"text erase":           "ledger erase",
-		"token":                "access token",
-		"token create":         "access token",
-		"token list":           "access list",
-		"token revoke":         "access revoke",
-		"voter":                "region",
-		"voter add":            "invite voter",
-		"voter remove":         "access revoke",
-		"voter replace":        "invite voter --replace NAME",
-		"voter transfer":       "region transfer-leader",
+		"nodes|members|peers": "`bizra status` lists the nodes",
+		"demo|cluster":        "`bizra dev` starts a cluster on this machine",
+		"send|prove|proof":    "`bizra submit` signs and submits proofs",
+		"lint|validate":       "to validate a policy file, use `bizra check --constitution FILE`",
+		"key|keys":            "`bizra keygen` creates a key",
+		"restore":             "`bizra region recover` restores a region from a backup",
+		"federation status":   "`bizra federation show` shows the federation document",
+		"federation join":     "`bizra node --join` joins a federation as a read replica",
+		"agent invite|region invite|federation invite": "`bizra invite ROLE` invites agents, workstations, nodes and users",
+		"agent add|agent register":                     "`bizra access register` adds an agent",
+		"agent remove|agent delete|agent revoke":       "`bizra access revoke` removes an agent",
+		"region list|region status|region show":        "`bizra status` lists the voters and the regions",
 	}
 }
 
 // Alternative suggests what to run instead of a subcommand that does not exist, or returns "".
 func Alternative(c *cobra.Command, args []string) string {
 	typed := strings.TrimPrefix(c.CommandPath()+" "+args[0], "bizra ")
-	successor := RenamedCommands()[typed]
-	if len(args) > 1 {
-		successor = cmp.Or(RenamedCommands()[typed+" "+args[1]], successor)
-	}
-	if successor != "" {
-		return "; use `bizra " + successor + "`"
-	}
 
 	for names, advice := range HintsForMissingCommands() {
 		if slices.Contains(strings.Split(names, "|"), typed) {

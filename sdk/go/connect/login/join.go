@@ -98,7 +98,7 @@ func (c *Context) redeemInvitation(ctx context.Context, inv *connect.Invitation,
 	return c.Finish(profile)
 }
 
-// Import creates a context for an operator login key that is already registered, as after `bizra federation new`. It
+// Import creates a context for an operator login key that is already registered, as in `bizra dev`. It
 // requires a name and the operator key in req, and Key and Document in the profile. Nothing is stored unless a voter
 // confirms the key. version is the program version.
 func (s Store) Import(ctx context.Context, profile *connect.Profile, req Request, version string) (*Context, error) {

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/bizra/bizra/internal/proc"
+	"github.com/bizra/bizra/test/kit/proc"
 
 	"github.com/bizra/bizra/test/kit/check"
 )

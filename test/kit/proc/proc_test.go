@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/program"
 )
 

@@ -13,7 +13,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -252,23 +251,6 @@ const (
 	pollPauseMax   = 300 * time.Millisecond
 	pollPauseShare = 8 // times the duration of a try
 )
-
-// Field returns the value of the first line "name: value" in a file below /proc, or "" if there is none.
-func Field(file, name string) string {
-	text, _ := os.ReadFile("/proc/" + file) //nolint:gosec // only Linux has the file
-	for line := range strings.Lines(string(text)) {
-		if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(key) == name {
-			return strings.TrimSpace(value)
-		}
-	}
-	return ""
-}
-
-// Bytes returns a [Field] with an amount of memory, or 0 if there is none.
-func Bytes(file, name string) int64 {
-	kib, _ := strconv.ParseInt(strings.TrimSuffix(Field(file, name), " kB"), 10, 64)
-	return kib << 10
-}
 
 // tickMicros is the unit in which Linux reports CPU time.
 const tickMicros = 10_000
