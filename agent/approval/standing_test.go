@@ -120,7 +120,7 @@ func TestStandingApproval_CoversNoPayment(t *testing.T) {
 	governtest.MarkAttended(t, h, "a")
 	shop, _ := governtest.MakeTwoProjects(t)
 
-	decision := h.Before(t.Context(), governtest.CommandIn(t, "a", shop, "stripe refunds create --charge ch_1"))
+	decision := h.Before(t.Context(), governtest.CommandIn(t, "a", shop, "bitcoin-cli sendtoaddress a 1"))
 	wantContains(t, errors.New(decision.Message()), "payment")
 	check.Equal(t, strings.Contains(decision.Message(), "--always"), false)
 

@@ -24,13 +24,11 @@ func TestCommand_WithholdsCredentialsOfBizra(t *testing.T) {
 	t.Setenv("BIZRA_PASSPHRASE", "passphrase")
 	t.Setenv("SHOP_TOKEN", "shop")
 
-	var lines []string
+	var output []byte
 	server := Command([]string{"sh", "-c", `echo "$BIZRA_TOKEN,$BIZRA_PASSPHRASE,$SHOP_TOKEN"`}, io.Discard)
-	_ = server(t.Context(), func() *message { return nil }, func(line []byte) {
-		lines = append(lines, strings.TrimSpace(string(line)))
-	})
-	if !slices.Equal(lines, []string{",,shop"}) {
-		t.Errorf("the server printed %q, want only its own token", lines)
+	_ = server(t.Context(), func() *message { return nil }, func(line []byte) { output = append(output, line...) })
+	if strings.TrimSpace(string(output)) != ",,shop" {
+		t.Errorf("the server printed %q, want only its own token", output)
 	}
 }
 

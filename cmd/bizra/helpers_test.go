@@ -26,9 +26,13 @@ import (
 
 func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){
-		"bizra":         func() { os.Exit(mainCode()) },
-		"bizra-guard":   func() {}, // `bizra up --hook-only` copies it
-		"newfederation": newfederation.Main,
+		"bizra":       func() { os.Exit(mainCode()) },
+		"bizra-guard": func() {}, // `bizra up --hook-only` copies it
+		"newfederation": func() {
+			if err := newfederation.Run(os.Args[1:]...); err != nil {
+				panic(err)
+			}
+		},
 		"bizra-hook": func() {
 			os.Exit(hook.Run(context.Background(), hook.Options{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 		},

@@ -336,7 +336,9 @@ func (s *Server) ruleRoutes() []route {
 	return []route{
 		get(auth.Anonymous, "/v1/policy", "Get the policy_hash to sign; agents also get the active constitution",
 			&wire.Policy{}, s.getPolicy, consistency(), param{
-				in: inHeader, name: wire.HeaderPrefer, description: "with `" + wire.PreferMinimal + "`, only the hashes",
+				in:          inHeader,
+				name:        wire.HeaderPrefer,
+				description: "with `" + wire.PreferMinimal + "`, only the hashes",
 			}),
 		viewRoute(s, auth.Agent, "/v1/federation", "Get the active federation document", getFederation),
 		localRoute(s, auth.Agent, "/v1/federation/status",

@@ -102,8 +102,8 @@ func (c *cluster) asOperator() string {
 }
 
 func (d *demo) startRegions(ctx context.Context) error {
-	err := newfederation.Run("--name", "demo", "--region-names", "a,b,c,d", "--out", filepath.Join(d.dir, dirFederation))
-	if err != nil {
+	out := filepath.Join(d.dir, dirFederation)
+	if err := newfederation.Run("--name", "demo", "--region-names", "a,b,c,d", "--out", out); err != nil {
 		return err
 	}
 	if err := d.startVoters(ctx); err != nil {

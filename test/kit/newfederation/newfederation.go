@@ -51,14 +51,6 @@ func Run(args ...string) error {
 	return federation.Write(planned.out)
 }
 
-// Main calls [Run] with the program's arguments, and exits if that fails.
-func Main() {
-	if err := Run(os.Args[1:]...); err != nil {
-		fmt.Fprintln(os.Stderr, "newfederation:", err)
-		os.Exit(1)
-	}
-}
-
 func (p *plan) flags() *flag.FlagSet {
 	p.shape = setup.Topology{Recovery: true, Addresses: map[string][]string{}}
 

@@ -46,10 +46,12 @@ func HintsForMissingCommands() map[string]string {
 		"restore":             "`bizra region recover` restores a region from a backup",
 		"federation status":   "`bizra federation show` shows the federation document",
 		"federation join":     "`bizra node --join` joins a federation as a read replica",
-		"agent invite|region invite|federation invite": "`bizra invite ROLE` invites agents, workstations, nodes and users",
-		"agent add|agent register":                     "`bizra access register` adds an agent",
-		"agent remove|agent delete|agent revoke":       "`bizra access revoke` removes an agent",
-		"region list|region status|region show":        "`bizra status` lists the voters and the regions",
+		"agent invite|region invite|federation invite": "`bizra invite ROLE` invites agents, workstations, nodes " +
+			"and users",
+		"region promote":                         "`bizra invite voter` adds a voter",
+		"agent add|agent register":               "`bizra access register` adds an agent",
+		"agent remove|agent delete|agent revoke": "`bizra access revoke` removes an agent",
+		"region list|region status|region show":  "`bizra status` lists the voters and the regions",
 	}
 }
 
