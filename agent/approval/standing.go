@@ -72,7 +72,8 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 			"later: approve without --always, or ask an operator to exempt the agent with `bizra agent teams`",
 			askRule.Name)
 	}
-	if slices.Equal(askRule.Match.What, []effect.Noun{effect.Money}) {
+	onlyReads := slices.Equal(askRule.Match.Does, []effect.Verb{effect.Read})
+	if slices.Equal(askRule.Match.What, []effect.Noun{effect.Money}) && !onlyReads {
 		return nil, errStandingPayment
 	}
 	if project == "" {

@@ -94,8 +94,15 @@ func (e *Evaluator) disclosureMatchesFor(who *effect.Who) []effect.Match {
 // obstacle.
 func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, needed bool) Disclosure {
 	sent := Disclosure{Input: about.Args.Canonical()}
-	if needed && !isExactPayment(sent.Input, signed) && len(sent.Input) <= attachment.TextBytesMax {
-		masked, _ := ParseInput(MaskInput(about.Tool, about.Args)) // it was valid before
+	if needed && len(sent.Input) <= attachment.TextBytesMax {
+		var text []byte
+		if isExactPayment(sent.Input, signed) {
+			text = maskPasswords([]byte(sent.Input))
+		} else {
+			text = MaskInput(about.Tool, about.Args)
+		}
+
+		masked, _ := ParseInput(text) // it was valid before
 		sent.Masked = masked.Canonical() != sent.Input
 		sent.Input = masked.Canonical()
 	}
@@ -145,7 +152,7 @@ func findInputObstacle(about *subject, text string, needed bool) string {
 // MaskArguments returns the JSON of a call's arguments as an approver may see it.
 func MaskArguments(text []byte, effects []effect.Effect) json.RawMessage {
 	if len(text) > 0 && isExactPayment(string(text), effects) {
-		return text
+		return maskPasswords(text)
 	}
 	return redact.MaskedInFull(text)
 }
@@ -154,20 +161,23 @@ func MaskArguments(text []byte, effects []effect.Effect) json.RawMessage {
 // customer's calls by them.
 func MaskContext(text []byte, effects []effect.Effect) json.RawMessage {
 	if len(text) > 0 && isExactPayment(string(text), effects) {
-		return text
+		return maskPasswords(text)
 	}
 	return redact.MaskedExceptIDs(text)
 }
 
-// isExactPayment reports whether a text belongs to a payment, and has no certain secret or password. It is then never
+// isExactPayment reports whether a text belongs to a payment, and has no certain secret. Only its passwords are then
 // masked, because an approver must see which payment it is, and a server that requires proof compares the arguments.
 func isExactPayment(text string, effects []effect.Effect) bool {
-	return effect.MovesMoney(effects) && !passwordField.MatchString(text) &&
-		findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
+	return effect.MovesMoney(effects) && findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
 }
 
-// passwordField matches a JSON member such as "user_password" whose value is a string that is not empty.
-var passwordField = regexp.MustCompile(`(?i)(password|passphrase|passwd)"\s*:\s*"[^"]`)
+// passwordField matches a JSON member such as "user_password" whose value is a string that is not empty. It cannot
+// match inside a string, where quotes are escaped.
+var passwordField = regexp.MustCompile(`(?i)((?:password|passphrase|passwd)"\s*:\s*)"(?:[^"\\]|\\.)+"`)
+
+// maskPasswords changes nothing else in the JSON.
+func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1"…"`)) }
 
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.
 func MaskInput(tool string, input pci.Value) []byte {

@@ -156,13 +156,13 @@ func TestEvaluator_MasksPasswordOfPayment(t *testing.T) {
 	pays := []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}
 
 	for _, field := range []string{"password", "userPassword", "wallet_passphrase"} {
-		input := `{"amount":20,"` + field + `":"open sesame"}`
+		input := `{"amount":20,"charge":"ch_3MmlLrLkdIwHu7ix0snN0B15","` + field + `":"open \"sesame\""}`
 		for _, shown := range []string{
 			simulate(policy, Environment{}, "refund", input).Sent.Input,
 			string(MaskArguments([]byte(input), pays)),
 			string(MaskContext([]byte(input), pays)),
 		} {
-			if strings.Contains(shown, "sesame") || !strings.Contains(shown, `"amount":20`) {
+			if shown != strings.Replace(input, `open \"sesame\"`, "…", 1) {
 				t.Errorf("%s is shown as %s, want only the password masked", input, shown)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// Before version 35, a call of the machine's log did not take its context and its result from its entry.
+// In 0.1.0, a call of the machine's log did not take its context and its result from its entry.
 
 // cursorRelinked is "after " and the last record that has them, or "" once all do.
 const cursorRelinked = "relinked"

@@ -362,7 +362,7 @@ func (c *PendingCall) checkApproval(choice Choice) error {
 		return errors.New("review this call's arguments before approving it")
 	case choice != ApproveOnce && c.NeedsTeam():
 		return fmt.Errorf("%s must approve each call individually: approve this call once", c.Needs())
-	case choice == ApproveFor && effect.MovesMoney(c.Effects):
+	case choice != ApproveOnce && effect.MovesMoney(c.Effects):
 		return errors.New("an approval of a payment is single-use: approve this call once")
 	case choice == ApproveAlways && c.Project == "":
 		return errors.New("a standing approval covers only one rule in a local project: approve this call once")

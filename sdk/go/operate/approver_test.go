@@ -28,6 +28,7 @@ func TestCheck_ApprovesPaymentOnlyOnce(t *testing.T) {
 	call.Effects = []effect.Effect{{Does: "send", What: effect.Money}}
 	check.NoError(t, call.Check(ApproveOnce))
 	wantError(t, call.Check(ApproveFor), "single-use")
+	wantError(t, call.Check(ApproveAlways), "single-use")
 }
 
 func TestDecide_RequiresEntryOfRequest(t *testing.T) {

@@ -133,6 +133,14 @@ def test_all_spellings_have_one_key(paid, run, is_decorated, form):
     assert paid == [(paid[0][0], proven)] * len(spellings)
 
 
+def test_pydantic_ai_signs_a_value_for_the_alias_of_a_generated_default(paid):
+    def payout(amount: float, request: str = Field(alias="ref", default_factory=lambda: uuid.uuid4().hex)) -> str:
+        return pay()
+
+    run_pydantic_ai(payout, [{"amount": 20, "ref": "r1"}])
+    assert "r1" in paid[0][1].values()
+
+
 def test_langchain_signs_what_the_tools_own_schema_reads(paid):
     class Payout(BaseModel):
         amount: float = Field(0, validation_alias=AliasChoices("total", "amount"))

@@ -124,11 +124,12 @@ def _dataclass_fields(instance: Any, written: Any) -> object:
 
 def without_generated(arguments: dict[str, Any], function: Callable[..., Any], written: Collection[str]) -> dict[str, Any]:
     """Leaves out the arguments that the model has not written, and that a parameter's `Field` has generated."""
-    generated = {
-        name
-        for name, parameter in inspect.signature(function).parameters.items()
-        if any(map(_has_computed_default, [parameter.default, *getattr(parameter.annotation, "__metadata__", ())]))
-    }
+    generated = set()
+    for name, parameter in inspect.signature(function).parameters.items():
+        for field in [parameter.default, *getattr(parameter.annotation, "__metadata__", ())]:
+            alias = getattr(field, "validation_alias", None) or name
+            if _has_computed_default(field) and isinstance(alias, str) and alias not in written:
+                generated.add(name)
     return {name: value for name, value in arguments.items() if name in written or name not in generated}
 
 
