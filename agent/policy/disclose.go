@@ -176,8 +176,8 @@ func isExactPayment(text string, effects []effect.Effect) bool {
 // match inside a string, where quotes are escaped.
 var passwordField = regexp.MustCompile(`(?i)((?:password|passphrase|passwd)"\s*:\s*)"(?:[^"\\]|\\.)+"`)
 
-// maskPasswords changes nothing else in the JSON.
-func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1"…"`)) }
+// maskPasswords replaces each password with an ellipsis, and changes nothing else in the JSON.
+func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1"\u2026"`)) }
 
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.
 func MaskInput(tool string, input pci.Value) []byte {

@@ -162,7 +162,7 @@ func TestEvaluator_MasksPasswordOfPayment(t *testing.T) {
 			string(MaskArguments([]byte(input), pays)),
 			string(MaskContext([]byte(input), pays)),
 		} {
-			if shown != strings.Replace(input, `open \"sesame\"`, "…", 1) {
+			if shown != strings.Replace(input, `open \"sesame\"`, `\u2026`, 1) {
 				t.Errorf("%s is shown as %s, want only the password masked", input, shown)
 			}
 		}
