@@ -251,10 +251,10 @@ func TestApproval_DoesNotCoverChangedTool(t *testing.T) {
 	settle := func(amount, declared, definition string) *policy.Call {
 		c := governtest.NewCall(t, "settle", `{"amount":`+amount+`}`)
 		c.Dir = shop
-		c.Declared = &effect.Declaration{Does: "pays"}
+		c.Declared = &effect.Declaration{Does: "messages"}
 		c.Definition = definition
 		if declared == "other" {
-			c.Declared = &effect.Declaration{Does: "pays", Arguments: map[string]string{"q": "sql"}}
+			c.Declared = &effect.Declaration{Does: "messages", Arguments: map[string]string{"q": "sql"}}
 		}
 		return c
 	}
@@ -278,12 +278,12 @@ func TestApproval_DoesNotCoverChangedTool(t *testing.T) {
 		}
 	}
 
-	if r := governtest.LogLines(t, h)[0]; r.Declared == nil || r.Declared.Does != "pays" || r.Definition != "v1" || fmt.Sprint(r.Effects) != "[move money]" {
+	if r := governtest.LogLines(t, h)[0]; r.Declared == nil || r.Declared.Does != "messages" || r.Definition != "v1" || fmt.Sprint(r.Effects) != "[send a message]" {
 		t.Errorf("the log has %+v", r)
 	}
 	if !slices.ContainsFunc(readLedger(t, n), func(p recordedProof) bool {
 		meta := fmt.Sprint(p.data["meta"])
-		return p.data["approval"] == w.Call && strings.Contains(meta, "definition:v1") && strings.Contains(meta, "does:pays")
+		return p.data["approval"] == w.Call && strings.Contains(meta, "definition:v1") && strings.Contains(meta, "does:messages")
 	}) {
 		t.Error("no proof of the approved call has its declaration and its definition")
 	}

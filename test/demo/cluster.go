@@ -119,7 +119,8 @@ func (d *demo) startRegions(ctx context.Context) error {
 	}
 
 	d.sayf("%d processes are running. Each region is a Raft cluster, and replays the ledgers of the others.", len(urls))
-	d.region, err = client.New(client.Config{URLs: urls[:votersPerRegion], RetriesMax: retriesMax})
+	region, err := client.New(client.Config{URLs: urls[:votersPerRegion], RetriesMax: retriesMax})
+	d.region = region
 	return err
 }
 
