@@ -11,6 +11,6 @@ import (
 func main() {
 	if err := newfederation.Run(os.Args[1:]...); err != nil {
 		fmt.Fprintln(os.Stderr, "newfederation:", err)
-		os.Exit(1)
+		os.Exit(1) //nolint:forbidigo // this is main
 	}
 }

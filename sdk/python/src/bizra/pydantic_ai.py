@@ -95,7 +95,7 @@ def _call(
     function = getattr(schema, "function", None)
 
     part = _find_part(ctx, call_id)
-    written = part and part.args_as_dict()
+    written = part.args_as_dict() if part else None
 
     # The schema of a function whose only parameter is a model has that model's fields.
     only = getattr(schema, "single_arg_name", None)
