@@ -121,6 +121,10 @@ func mustCommit(t *testing.T, q *Queue, raw [][]byte) time.Duration {
 }
 
 func TestAnalyze_HostileInputDoesNotDelayOthers(t *testing.T) {
+	// At each hop, a request may wait for the one before it. A read replica's two requests are relayed by a follower,
+	// so an honest call can wait for four requests to the leader, of which 2*idle covers the round trips of two.
+	const hopRoundTrip = 2 * time.Millisecond
+
 	for name, tc := range map[string]struct {
 		node, keys int
 		honest     string
@@ -129,8 +133,8 @@ func TestAnalyze_HostileInputDoesNotDelayOthers(t *testing.T) {
 		"on the leader":          {0, 1, "ada", 3 * timeSlice},
 		"with many keys":         {0, 20, "ada", 3 * timeSlice},
 		"in a shared account":    {0, 1, "eve-neighbor", 3 * timeSlice},
-		"through a follower":     {1, 20, "ada", 4 * partWaitMax},
-		"through a read replica": {3, 20, "ada", 4 * partWaitMax},
+		"through a follower":     {1, 20, "ada", 2 * partWaitMax},
+		"through a read replica": {3, 20, "ada", 4*partWaitMax + 2*hopRoundTrip},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -151,7 +155,6 @@ func TestAnalyze_HostileInputDoesNotDelayOthers(t *testing.T) {
 				}
 				synctest.Wait()
 
-				// A request may have to wait for the one before it.
 				const calls = 10
 				for range calls {
 					if took := mustCommit(t, q, signToolCalls(c.Fed, honest, 1, 2)); took > 2*idle+tc.delayMax {
