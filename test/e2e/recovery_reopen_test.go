@@ -8,8 +8,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -85,6 +87,46 @@ func TestRecovery_ServesOnlyOperatorsUntilReopened(t *testing.T) {
 	wantRead("auditor", http.StatusOK)
 	mustAck(t, agent, workload.OpenStep(r.Name, "late"))
 	replica.AwaitSize(before.Ledger.Size + 4)
+}
+
+// TestRecovery_DoesNotReviveUsedApproval: the backup has an approval, but not the call that has used it.
+func TestRecovery_DoesNotReviveUsedApproval(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	r := Bootstrap(t, Options{Voters: 1})
+	lost := r.Voters[0]
+	agent := r.Agent("shop", &workload.Record{}, lost)
+
+	refunds := 0
+	refund := func(region *client.Client, session string) *wire.Request {
+		call := client.Action{Tool: "mcp__shop__refund", Input: map[string]any{"amount": 900}}
+		call, request, err := region.WithApproval(ctx, call, agent.Signer)
+		check.NoError(t, err)
+
+		recorder := check.Must(region.OpenSession(ctx, session, agent.Signer))
+		_, _ = recorder.Do(ctx, call, func(context.Context) error { refunds++; return nil })
+		return request
+	}
+
+	refund(agent.Client, "asks")
+	grant := client.GrantFor(refund(agent.Client, "waits"), time.Now().Add(time.Hour))
+	operator := client.Operator(check.Must(pci.LoadKey(r.Operator)))
+	check.NoError(t, check.Must(agent.Client.Approve(ctx, grant, operator)).Err())
+
+	backup := filepath.Join(r.Dir, "backup")
+	r.MustBizra("ledger", "backup", "--node", lost.Ready.HTTP, "--out", backup)
+	refund(agent.Client, "pays")
+	check.Equal(t, refunds, 1)
+	lost.Kill()
+
+	survivor := r.Add(filepath.Join(r.Dir, "a-2"))
+	recoveryDrill{t, r, survivor, []string{"--yes", "--backup", backup}}.mustSucceed()
+	survivor.Start()
+	socket := "unix://" + filepath.Join(survivor.DataDir, "api.sock")
+	r.MustBizra("region", "reopen", "--yes", "--operator-key", r.Operator, "--node", socket)
+
+	check.Equal(t, refund(survivor.Client(), "retries").State, outcome.RequestRejected)
+	check.Equal(t, refunds, 1)
 }
 
 // awaitReason waits until a node is not ready for a reason.

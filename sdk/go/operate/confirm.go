@@ -32,9 +32,3 @@ func ConfirmState(policy *client.Policy, origin string, state checkpoint.StateID
 		"state":    state.String(),
 	}}
 }
-
-// Reopen returns a recovered region to full service. The operator confirms that revocations and erasures lost in the
-// recovery have been reapplied. recovery comes from a node's status.
-func Reopen(recovery *wire.RecoveryStatus) Action {
-	return Action{Name: action.RegionReopen, Data: map[string]any{"generation": recovery.Generation}}
-}

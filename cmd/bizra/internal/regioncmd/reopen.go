@@ -10,7 +10,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/operate"
 )
 
 // reopenChecklist lists what a lost entry may have taken away.
@@ -22,7 +21,7 @@ First reapply any changes that were lost in the recovery:
   - erasures of attachments ("bizra ledger erase") and memories ("bizra memory forget")
   - team removals ("bizra agent teams") and region rules ("bizra constitution apply")
   - child removals ("bizra federation child remove") and revoked standing approvals ("bizra approve --end")
-  - the use of approvals: reject those whose calls have already run ("bizra approve ID --deny")`
+Calls that are approved but not recorded will be rejected, because they may already have run.`
 
 type reopenOptions struct {
 	target.Options
@@ -88,5 +87,14 @@ func (opts *reopenOptions) run(cmd *cobra.Command, _ []string) error {
 	if agreed, err := cli.Agree(cmd, opts.yes, "Have you reapplied all of these changes?", unattended); !agreed {
 		return cli.DeclinedError(cmd, err)
 	}
-	return opts.SubmitAndShow(cmd, region, operate.Reopen(status.Recovery), "region %s is open again", status.Region)
+
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+	receipt, err := operator.Reopen(cmd.Context(), status.Recovery)
+	if err != nil {
+		return err
+	}
+	return signing.ShowReceipt(cmd, receipt, "region %s is open again", status.Region)
 }
