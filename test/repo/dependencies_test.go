@@ -59,6 +59,25 @@ func TestDependencies_ExcludeHeavyPackages(t *testing.T) {
 	}
 }
 
+// TestDependencies_OnlySecretImportsGitleaks confines the exception for gitleaks' rules, which link viper and zerolog.
+func TestDependencies_OnlySecretImportsGitleaks(t *testing.T) {
+	const banned = "github.com/zricethezav/gitleaks/... github.com/spf13/viper/... github.com/rs/zerolog/..."
+
+	var found []string
+	for pkg, its := range listImports(t, repository, "github.com/bizra/bizra") {
+		for _, imported := range slices.Concat(its.direct, its.tests) {
+			if matches(banned, imported) {
+				found = append(found, pkg+" imports "+imported)
+			}
+		}
+	}
+
+	want := []string{"guard/secret imports github.com/zricethezav/gitleaks/v8/config"}
+	if !slices.Equal(found, want) {
+		t.Errorf("got %q, want only %q", found, want)
+	}
+}
+
 // TestDependencies_SDKNeedsOnlyListedModules follows `go mod tidy`, which also resolves the tests of every package that
 // a program links.
 func TestDependencies_SDKNeedsOnlyListedModules(t *testing.T) {
