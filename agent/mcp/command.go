@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/userhome"
 )
 
@@ -30,7 +31,7 @@ const watchdog = `trap '' HUP INT TERM; read line; kill -s TERM 0; PATH=/bin:/us
 // isOwnCredential reports whether a variable, as NAME=VALUE, has a credential of bizra, which no server may inherit.
 func isOwnCredential(variable string) bool {
 	name, _, _ := strings.Cut(variable, "=")
-	return name == "BIZRA_TOKEN" || name == "BIZRA_PASSPHRASE"
+	return strings.HasPrefix(name, "BIZRA_") && secret.IsCredentialName(name)
 }
 
 // Command returns a server that is a child process. Its standard error goes to stderr. No process of its group survives

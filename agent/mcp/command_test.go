@@ -21,11 +21,12 @@ const stubbornServer = `trap '' TERM; (sleep 1000 & echo ready >&2; wait) & wait
 func TestCommand_WithholdsCredentialsOfBizra(t *testing.T) {
 	check.E2E(t)
 	t.Setenv("BIZRA_TOKEN", "token")
+	t.Setenv("BIZRA_MODELS_TOKEN", "token")
 	t.Setenv("BIZRA_PASSPHRASE", "passphrase")
 	t.Setenv("SHOP_TOKEN", "shop")
 
 	var output []byte
-	server := Command([]string{"sh", "-c", `echo "$BIZRA_TOKEN,$BIZRA_PASSPHRASE,$SHOP_TOKEN"`}, io.Discard)
+	server := Command([]string{"sh", "-c", `echo "$BIZRA_TOKEN$BIZRA_MODELS_TOKEN,$BIZRA_PASSPHRASE,$SHOP_TOKEN"`}, io.Discard)
 	_ = server(t.Context(), func() *message { return nil }, func(line []byte) { output = append(output, line...) })
 	if strings.TrimSpace(string(output)) != ",,shop" {
 		t.Errorf("the server printed %q, want only its own token", output)

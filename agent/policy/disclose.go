@@ -102,9 +102,11 @@ func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, ne
 			text = MaskInput(about.Tool, about.Args)
 		}
 
-		masked, _ := ParseInput(text) // it was valid before
-		sent.Masked = masked.Canonical() != sent.Input
-		sent.Input = masked.Canonical()
+		if string(text) != sent.Input {
+			masked, _ := ParseInput(text) // it was valid before
+			sent.Masked = masked.Canonical() != sent.Input
+			sent.Input = masked.Canonical()
+		}
 	}
 	if obstacle := findInputObstacle(about, sent.Input, needed); obstacle != "" {
 		return Disclosure{Obstacle: obstacle}
@@ -172,9 +174,11 @@ func isExactPayment(text string, effects []effect.Effect) bool {
 	return effect.MovesMoney(effects) && findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
 }
 
-// passwordField matches a JSON member such as "user_password" whose value is a string that is not empty. It cannot
-// match inside a string, where quotes are escaped.
-var passwordField = regexp.MustCompile(`(?i)((?:password|passphrase|passwd)"\s*:\s*)"(?:[^"\\]|\\.)+"`)
+// passwordField matches a JSON member such as "user_password" whose value is a number, or a string that is not empty.
+// It cannot match inside a string, where quotes are escaped. [secret.IsCredentialName] would also hide what identifies
+// a payment, such as "card_token", "authorization" or "pin_code".
+var passwordField = regexp.MustCompile(
+	`(?i)((?:password|passphrase|passcode|passwd|pwd|cv[vc]2?)"\s*:\s*)(?:"(?:[^"\\]|\\.)+"|-?\d[\d.e+-]*)`)
 
 // maskPasswords replaces each password with an ellipsis, and changes nothing else in the JSON.
 func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1"\u2026"`)) }

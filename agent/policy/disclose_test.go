@@ -155,14 +155,17 @@ func TestEvaluator_MasksPasswordOfPayment(t *testing.T) {
 	policy.Tools = effect.Declarations{"refund": {Does: "pays"}}
 	pays := []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}
 
-	for _, field := range []string{"password", "userPassword", "wallet_passphrase"} {
-		input := `{"amount":20,"charge":"ch_3MmlLrLkdIwHu7ix0snN0B15","` + field + `":"open \"sesame\""}`
+	const words = `"open \"sesame\""`
+	for field, value := range map[string]string{
+		"password": words, "userPassword": words, "wallet_passphrase": words, "pwd": words, "passcode": "4711", "cvc": "737",
+	} {
+		input := `{"amount":20,"card_token":"tok_visa","charge":"ch_3MmlLrLkdIwHu7ix0snN0B15","` + field + `":` + value + `}`
 		for _, shown := range []string{
 			simulate(policy, Environment{}, "refund", input).Sent.Input,
 			string(MaskArguments([]byte(input), pays)),
 			string(MaskContext([]byte(input), pays)),
 		} {
-			if shown != strings.Replace(input, `open \"sesame\"`, `\u2026`, 1) {
+			if shown != strings.Replace(input, value, `"\u2026"`, 1) {
 				t.Errorf("%s is shown as %s, want only the password masked", input, shown)
 			}
 		}
