@@ -60,6 +60,25 @@ func TestFindRepeat_UnlessOwnersDiffer(t *testing.T) {
 	}
 }
 
+func TestFindRepeat_InAnotherGeneratedConversation(t *testing.T) {
+	inRun := func(conversation, user string) *policy.Call {
+		call := newPayment(t, payer{conversation: conversation, user: user})
+		call.IsGenerated = true
+		call.Key = "the key of " + conversation
+		return call
+	}
+
+	h := newHomeThatAllowsPayments(t)
+	first := inRun("a", "ada")
+	first.Key = "" // or else it would need a region
+	governtest.WantVerdict(t, h, "the first payment", first, effect.Allow)
+
+	recorder := record.New(h.Home)
+	check.Equal(t, recorder.FindRepeat(inRun("b", "ada")) != nil, true)
+	check.Equal(t, recorder.FindRepeat(inRun("b", "bob")) != nil, false)
+	check.Equal(t, recorder.FindRepeat(inRun("a", "ada")) != nil, false) // the region compares the keys
+}
+
 func TestFindRepeat_AfterManyOtherCustomers(t *testing.T) {
 	h := newHomeThatAllowsPayments(t)
 	for user := range 70 {

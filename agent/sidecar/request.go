@@ -135,6 +135,8 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 		r.call.Session, err = parseString(value, textBytesMax)
 	case "conversation":
 		r.call.Conversation, err = parseString(value, textBytesMax)
+	case "generated":
+		err = json.Unmarshal(value, &r.call.IsGenerated)
 	case "scope":
 		r.call.Scope, err = parseString(value, textBytesMax)
 	case "cli":

@@ -17,7 +17,7 @@ from langchain_core.messages import AIMessage
 from langchain_core.tools import BaseTool, InjectedToolCallId, StructuredTool
 from pydantic import AfterValidator, AliasChoices, BaseModel, Field, SecretStr
 from pydantic_ai.models.function import FunctionModel
-from workstation import federation_document
+from workstation import federation_document, sign
 
 import bizra
 import bizra.langchain
@@ -139,6 +139,30 @@ def test_pydantic_ai_signs_a_value_for_the_alias_of_a_generated_default(paid):
 
     run_pydantic_ai(payout, [{"amount": 20, "ref": "r1"}])
     assert "r1" in paid[0][1].values()
+
+
+def test_pydantic_ai_holds_the_payment_of_a_repeated_unnamed_run(paid):
+    arguments = {"amount": 23.17}  # no other test pays this amount
+
+    def respond(messages, _):
+        part = pydantic_ai.TextPart("done") if len(messages) > 1 else pydantic_ai.ToolCallPart("payout", arguments)
+        return pydantic_ai.ModelResponse([part])
+
+    agent = pydantic_ai.Agent(
+        FunctionModel(respond),
+        tools=[pydantic_ai.Tool(plain_default, name="payout")],
+        capabilities=[bizra.pydantic_ai.Govern(DECLARED)],
+        output_type=[str, pydantic_ai.DeferredToolRequests],
+    )
+    asyncio.run(agent.run("go"))
+    repeated = asyncio.run(agent.run("go"))
+    assert len(paid) == 1
+
+    [(call_id, pause)] = repeated.output.metadata.items()
+    sign(pause["approval"])
+    approved = pydantic_ai.DeferredToolResults(approvals={call_id: True})
+    asyncio.run(agent.run(message_history=repeated.all_messages(), deferred_tool_results=approved))
+    assert len({key for key, _ in paid}) == 2
 
 
 def test_langchain_signs_what_the_tools_own_schema_reads(paid):

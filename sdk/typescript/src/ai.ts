@@ -2,6 +2,7 @@
 import { isDeepStrictEqual, types } from "node:util";
 import { asSchema, type Tool, type ToolApprovalConfiguration, type ToolApprovalStatus, type ToolSet } from "ai";
 import { hasRejection, isResumed, latestRejections, partsOf, scopeOf, withScope } from "./ai/history.js";
+import { seenOf, trackGenerated } from "./ai/schema.js";
 import { encode } from "./encode.js";
 import { ApprovalRequired, begin, check, currentSession, mayRunLater, notePrompt, warnIfUnnamed, withdraw, type Call, type Declaration } from "./guard.js";
 
@@ -49,7 +50,7 @@ export function govern<Tools extends ToolSet>(
   const revoke: OnStart = async ({ messages = [] }) => {
     for (const { question, call, scope } of latestRejections(messages)) {
       if (!Object.hasOwn(approvers, call.toolName)) continue;
-      for (const input of await inputsOf(call, question, tools[call.toolName])) {
+      for (const input of await inputsOf(call, question, guarded[call.toolName])) {
         await withdraw(call.toolName, input, declarations[call.toolName], { scope });
       }
     }
@@ -62,7 +63,7 @@ async function inputsOf(call: { input: unknown }, question: { inputSchemaInput?:
   if (question.inputSchemaInput === undefined) return [call.input];
 
   const validated = await asSchema(tool.inputSchema).validate?.(question.inputSchemaInput);
-  return validated?.success ? [call.input, validated.value] : [call.input];
+  return validated?.success ? [call.input, seenOf(validated.value)] : [call.input];
 }
 
 /**
@@ -119,7 +120,8 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
   // Such a function can stream only if execute calls it at once.
   const mayReturnStream = !types.isAsyncFunction(tool.execute) && !types.isGeneratorFunction(tool.execute);
 
-  const approve: Approver = async (input, { toolCallId, messages }, own) => {
+  const approve: Approver = async (given, { toolCallId, messages }, own) => {
+    const input = seenOf(given);
     for (const part of partsOf(messages.filter(({ role }) => role === "user" || role === "system"))) notePrompt(part.text ?? part);
 
     const resumed = isResumed(toolCallId, messages);
@@ -150,8 +152,9 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
   };
 
   // The AI SDK runs every call that the message history calls approved. So execute needs the guard's own answer, and uses it once.
-  const execute: Tool["execute"] = (input, options) => {
-    const run = (call: Call) => call.run(input, () => tool.execute!(input, options), isAsyncIterable, options.abortSignal);
+  const execute: Tool["execute"] = (given, options) => {
+    const input = seenOf(given);
+    const run = (call: Call) => call.run(seenOf(given), () => tool.execute!(given, options), isAsyncIterable, options.abortSignal);
     const scope = scopeOf(options.messages ?? []);
     const key = keyOf(scope, options.toolCallId, input), call = allowed.get(key);
     allowed.delete(key);
@@ -170,5 +173,5 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
       return result;
     });
   };
-  return [{ ...tool, execute } as Tool, approve];
+  return [{ ...tool, inputSchema: trackGenerated(tool.inputSchema), execute } as Tool, approve];
 }

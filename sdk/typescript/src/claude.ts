@@ -6,6 +6,7 @@ import { setTimeout } from "node:timers/promises";
 import type { CanUseTool, HookCallback, HookEvent, Options, PermissionResult, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
 import { withheld } from "./child.js";
 import { encode } from "./encode.js";
+import { findGenerated, without } from "./generated.js";
 import { ApprovalRequired, Denied, admitted, begin, currentConversation, end, mayRunLater, notePrompt, pollDelays, withdraw, type Call, type Declaration } from "./guard.js";
 
 const waitSecondsMax = 3600; // for a person; the CLI waits longer for the hook, so that the hook always decides
@@ -21,13 +22,17 @@ function hasInstalledHook({ env = process.env }: Options): boolean {
   return existsSync(settings) && readFileSync(settings).includes("bizra-hook");
 }
 
-/** Returns the arguments that a tool gets. An in-process server adds its schema's defaults only after the hook has seen the call. */
+/** Returns a tool's arguments, without generated defaults. An in-process server applies its schema only after the hook has seen the call. */
 async function validated({ mcpServers = {} }: Options, tool: string, input: unknown): Promise<unknown> {
   for (const [name, server] of Object.entries(mcpServers)) {
     const tools: Record<string, any> = Object(server).instance?._registeredTools ?? {};
     const own = Object.keys(tools).find((own) => `mcp__${name}__${own}`.replace(/[^\w-]/g, "_") === tool); // as the CLI names it
     const schema = own && tools[own].inputSchema;
-    if (schema) return (await schema["~standard"].validate(structuredClone(input))).value ?? input; // the server reports invalid arguments
+    if (!schema) continue;
+
+    const validate = async (written: unknown) => (await schema["~standard"].validate(structuredClone(written))).value;
+    const given = (await validate(input)) ?? input; // the server reports invalid arguments
+    return without(given, await findGenerated(schema, validate, input, given));
   }
   return input;
 }
@@ -50,7 +55,8 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: dir }: PreToolUseHookInput) => {
     const conversation = tool.startsWith("mcp__") ? session : undefined;
     const scope = sharesCalls ? "" : currentConversation() || session; // that hook knows no scope either
-    return { session, call, dir, conversation, scope, cli: "claude-code" };
+    const generated = conversation && !(currentConversation() || options.sessionId || options.resume) ? true : undefined;
+    return { session, call, dir, conversation, generated, scope, cli: "claude-code" };
   };
 
   // judge returns why a call must pause, if it must. Once it has paused, an unreachable region does not end it.

@@ -134,7 +134,7 @@ export function end(session: string): void {
  * Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval.
  * `scope` replaces the session as the owner of an approval that has no conversation and no user. With "", the agent owns it.
  */
-export type Origin = { session?: string; conversation?: string; scope?: string; cli?: string; call?: string; dir?: string; defaults?: string[]; written?: unknown };
+export type Origin = { session?: string; conversation?: string; generated?: boolean; scope?: string; cli?: string; call?: string; dir?: string; defaults?: string[]; written?: unknown };
 
 export const currentSession = () => sessions.getStore()?.id ?? defaultSession;
 

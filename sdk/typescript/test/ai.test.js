@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { beforeEach, test } from "node:test";
 import { ToolLoopAgent, convertToModelMessages, generateText, readUIMessageStream, streamText, tool } from "ai";
-import { session, tool as guard } from "bizra";
+import { currentCall, session, tool as guard } from "bizra";
 import { govern } from "bizra/ai";
 import { z } from "zod";
 import { Child } from "../dist/child.js";
@@ -203,6 +203,28 @@ test("the guard learns which arguments have the schema's default, so that it fin
   const result = await generateText({ model, prompt: "go", ...govern({ refund: newTool(() => "paid", { inputSchema }) }) });
   assert.equal(result.toolResults[0].output, "paid");
   assert.deepEqual(JSON.parse(`{${ask.mock.calls[0].arguments[0]}}`).defaults, ["currency"]);
+});
+
+test("a retry has the same key despite generated defaults, which the tool still gets", () => session(async () => {
+  const id = z.string().default(() => randomUUID());
+  const inputSchema = z.object({ id, at: z.number().default(() => Date.now()), items: z.array(z.object({ id })) });
+  const calls = [];
+  const guarded = govern({ ship: newTool(async (given) => calls.push({ ...given, key: currentCall().key }), { inputSchema }) }, { ship: { does: "reads" } });
+  for (const written of [{}, {}, { id: "chosen" }]) {
+    await generateText({ model: modelThatCalls(["ship", { ...written, items: [{}] }]), prompt: "go", ...guarded });
+  }
+
+  assert.equal(new Set(calls.map(({ items }) => items[0].id)).size, 3);
+  assert.equal(calls[1].key, calls[0].key ?? "a key");
+  assert.notEqual(calls[2].key, calls[0].key);
+}, randomUUID(), undefined, "shipping"));
+
+test("the guard sees a changing value that is no default", async (t) => {
+  const ask = t.mock.method(Child.prototype, "ask");
+  let rate = 2;
+  const inputSchema = z.object({ euros: z.number() }).transform(({ euros }) => ({ euros, amount: euros * rate++ }));
+  await generateText({ model: modelThatCalls(["refund", { euros: 10 }]), prompt: "go", ...govern({ refund: newTool(() => "paid", { inputSchema }) }) });
+  assert.deepEqual(JSON.parse(`{${ask.mock.calls[0].arguments[0]}}`).input, { euros: 10, amount: 20 });
 });
 
 test("only the stranger's target is held, also if a tool repeats it as a prompt", () => session(async () => {

@@ -45,9 +45,10 @@ test("an input that the application changes in its answer is judged again", asyn
   assert.match(results[1], /bizra approve/);
 });
 
-test("a retry that spells out a default has the same key, and its bundle has the tool's arguments", async () => {
+test("a retry that spells out a default has the same key, and its bundle has the arguments that aren't generated", async () => {
   const calls = [];
-  const pay = tool("refund", "Refund an order.", { amount: z.number(), currency: z.string().default("USD") }, async (given, extra) => {
+  const shape = { amount: z.number(), currency: z.string().default("USD"), trace: z.string().default(() => crypto.randomUUID()) };
+  const pay = tool("refund", "Refund an order.", shape, async ({ trace, ...given }, extra) => {
     const call = currentCall(extra), attachments = JSON.parse(await call.bundle()).attachments.map(({ text }) => text);
     calls.push({ key: call.key, isProven: attachments.includes(JSON.stringify(given)) });
     return { content: [] };

@@ -226,6 +226,7 @@ class Call:
         self.agent, self.session, self.id, self.dir = guard.agent, current_session(), os.urandom(16).hex(), ""
         block = current_block()
         self.conversation, self.scope, self.budget = block.conversation, block.scope, ""
+        self.is_generated = False  # a framework has made up the conversation
         self.context, self.step = block.context, block.step
         self.written: object = None  # the arguments before the framework validated them
         self.allowed: RunningCall | None = None
@@ -344,6 +345,8 @@ class Call:
             more["written"] = written
         if self.conversation:
             more["conversation"] = self.conversation
+        if self.is_generated:
+            more["generated"] = True
         # With a scope, a conversation shares `earlier` with its session. In a thread, that is the whole process.
         if self.scope and not (self.conversation and self.session == guard.session):
             more["scope"] = self.scope

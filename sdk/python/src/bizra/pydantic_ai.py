@@ -1,6 +1,7 @@
 """Guards Pydantic AI tools. Calls that require approval end the run with `DeferredToolRequests`."""
 
 import contextlib
+import uuid
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,6 +12,9 @@ from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ._call import Call, Declarations, current_conversation, enclosing, not_guarded, note_prompts
 from ._plain import as_given, content, without_generated
+
+# Ends the UUID of a conversation that the application has not named. The history takes it to any process.
+_GENERATED = "0000b12a"
 
 
 @dataclass
@@ -23,7 +27,7 @@ class Govern(AbstractCapability[Any]):
         return CapabilityOrdering(position="outermost")  # other capabilities may add tools
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
-        return current_conversation() or None
+        return current_conversation() or str(uuid.uuid4())[: -len(_GENERATED)] + _GENERATED
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
         # Unlike the hook `wrap_tool_execute`, a toolset sees the arguments after other hooks, and errors before them.
@@ -109,6 +113,7 @@ def _call(
     # An agent that runs inside a tool has a conversation id of its own, but it works for the same conversation.
     call, outer = Call(name, arguments, function, declarations), enclosing.get()
     call.conversation = outer.conversation if outer else ctx.conversation_id or call.conversation
+    call.is_generated = call.conversation.endswith(_GENERATED)
     note_prompts(_prompts(ctx), call.conversation)
     return call
 
