@@ -41,7 +41,7 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = req.signedArguments()
 	}
 	if req.Sent.Masked {
-		input = policy.MaskInput(req.Tool, parseOrNull(input))
+		input = policy.MaskInput(req.Tool, parseOrNull(input), req.Effects)
 	}
 
 	// Drop the attachments that are being replaced.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -46,6 +47,20 @@ func TestBind_MasksMemoryText(t *testing.T) {
 	if text := data.Attachments[0].Text; strings.Contains(text, "Ada") {
 		t.Errorf("the attachment is %s, want it without the memory", text)
 	}
+}
+
+func TestBind_MasksOnlyPasswordOfPayment(t *testing.T) {
+	const input = `{"charge":"ch_3MmlLrLkdIwHu7ix0snN0B15","cvc":737,"splits":{"eve-pwd":880}}`
+	request := Request{
+		Tool:    "refund",
+		Input:   parseOrNull([]byte(input)),
+		Effects: []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}},
+		Sent:    SentInput{Attached: true, Masked: true},
+	}
+
+	var data outbox.StepData
+	request.Bind(&data)
+	check.Equal(t, data.Attachments[0].Text, strings.Replace(input, "737", `"\u2026"`, 1))
 }
 
 func TestBind_DerivesSaltOfKey(t *testing.T) {

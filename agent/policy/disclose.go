@@ -95,14 +95,7 @@ func (e *Evaluator) disclosureMatchesFor(who *effect.Who) []effect.Match {
 func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, needed bool) Disclosure {
 	sent := Disclosure{Input: about.Args.Canonical()}
 	if needed && len(sent.Input) <= attachment.TextBytesMax {
-		var text []byte
-		if isExactPayment(sent.Input, signed) {
-			text = maskPasswords([]byte(sent.Input))
-		} else {
-			text = MaskInput(about.Tool, about.Args)
-		}
-
-		if string(text) != sent.Input {
+		if text := MaskInput(about.Tool, about.Args, signed); string(text) != sent.Input {
 			masked, _ := ParseInput(text) // it was valid before
 			sent.Masked = masked.Canonical() != sent.Input
 			sent.Input = masked.Canonical()
@@ -174,17 +167,23 @@ func isExactPayment(text string, effects []effect.Effect) bool {
 	return effect.MovesMoney(effects) && findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
 }
 
-// passwordField matches a JSON member such as "user_password" whose value is a number, or a string that is not empty.
-// It cannot match inside a string, where quotes are escaped. [secret.IsCredentialName] would also hide what identifies
-// a payment, such as "card_token", "authorization" or "pin_code".
-var passwordField = regexp.MustCompile(
-	`(?i)((?:password|passphrase|passcode|passwd|pwd|cv[vc]2?)"\s*:\s*)(?:"(?:[^"\\]|\\.)+"|-?\d[\d.e+-]*)`)
+// passwordNames are the credentials that a payment hides. [secret.IsCredentialName] would also hide what identifies the
+// payment, such as "card_token", "authorization" or "pin_code".
+const passwordNames = `(?:password|passphrase|passcode|passwd|pwd|cv[vc]2?)`
+
+// passwordField matches a JSON member such as "user_password" with a string that is not empty. A number needs the
+// exact name, because it may be an amount. It cannot match inside a string, where quotes are escaped.
+var passwordField = regexp.MustCompile(`(?i)(` + passwordNames + `"\s*:\s*)"(?:[^"\\]|\\.)+"|` +
+	`("` + passwordNames + `"\s*:\s*)\d[\d.e+-]*`)
 
 // maskPasswords replaces each password with an ellipsis, and changes nothing else in the JSON.
-func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1"\u2026"`)) }
+func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`)) }
 
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.
-func MaskInput(tool string, input pci.Value) []byte {
+func MaskInput(tool string, input pci.Value, effects []effect.Effect) []byte {
+	if text := input.Canonical(); isExactPayment(text, effects) {
+		return maskPasswords([]byte(text))
+	}
 	if rest, isAboutMemories := redact.WithoutMemories(tool, leaderanalysis.ExactArguments(input)); isAboutMemories {
 		return redact.MaskedInFull(homefile.Marshal(rest))
 	}
