@@ -17,13 +17,25 @@ const reasonRecovered = "The region was recovered after this call was approved, 
 //
 // It first rejects the calls with an unused single-use approval, because the recovery may have lost their use.
 func (o *Operator) Reopen(ctx context.Context, recovery *wire.RecoveryStatus) (*outcome.Receipt, error) {
-	approved, err := o.Client.Inbox(ctx, client.InboxQuery{Key: o.Key, State: outcome.RequestApproved})
-	if err != nil {
+	if err := o.rejectApprovedCalls(ctx); err != nil {
 		return nil, err
+	}
+	return o.Do(ctx, Action{Name: action.RegionReopen, Data: map[string]any{"generation": recovery.Generation}})
+}
+
+// rejectApprovedCalls does nothing if the region is open, because its approvals are then new.
+func (o *Operator) rejectApprovedCalls(ctx context.Context) error {
+	approved, err := o.Client.Inbox(ctx, client.InboxQuery{State: outcome.RequestApproved})
+	if err != nil {
+		return err
+	}
+	status, err := o.Client.Status(ctx)
+	if err != nil || status.Recovery == nil || !status.Recovery.OperatorsOnly {
+		return err
 	}
 
 	for _, request := range approved {
-		if !request.Once {
+		if !request.Once && request.Memory == nil {
 			continue
 		}
 
@@ -32,11 +44,10 @@ func (o *Operator) Reopen(ctx context.Context, recovery *wire.RecoveryStatus) (*
 			err = receipt.Err()
 		}
 		if err != nil {
-			return nil, fmt.Errorf("reject the approved call %.12s: %w", request.Call, err)
+			return fmt.Errorf("failed to reject the approved call %.12s, so reopen the region again: %w", request.Call, err)
 		}
 		o.logf("rejected call %.12s to %q by %q, which was approved and may already have run",
 			request.Call, request.Tool, request.Name)
 	}
-
-	return o.Do(ctx, Action{Name: action.RegionReopen, Data: map[string]any{"generation": recovery.Generation}})
+	return nil
 }
