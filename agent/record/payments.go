@@ -27,14 +27,16 @@ const (
 type payer struct {
 	Conversation string `json:"conversation,omitempty"`
 	User         string `json:"user,omitempty"`
-	IsGenerated  bool   `json:"generated,omitempty"` // see [policy.Call.IsGenerated]
+	Generated    string `json:"generated,omitempty"` // the conversation that a framework has made up
 }
+
+// keyedConversation returns the conversation that the payer's idempotency keys cover, or "".
+func (p payer) keyedConversation() string { return cmp.Or(p.Generated, p.Conversation) }
 
 // differsFrom reports whether two payers are known to be different.
 func (p payer) differsFrom(other payer) bool {
 	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
-	areNamed := !p.IsGenerated && !other.IsGenerated
-	return (areNamed && differ(p.Conversation, other.Conversation)) || differ(p.User, other.User)
+	return differ(p.Conversation, other.Conversation) || differ(p.User, other.User)
 }
 
 func (r *Recorder) payerOf(call *policy.Call) (p payer) {
@@ -42,7 +44,12 @@ func (r *Recorder) payerOf(call *policy.Call) (p payer) {
 	owner := call.Owner()
 	if owner.IsNamed {
 		p.Conversation = r.home.KeyedDigest("payer", owner.Name)[:digits]
-		p.IsGenerated = call.IsGenerated
+	}
+	if call.IsGenerated {
+		p.Generated, p.Conversation = p.Conversation, ""
+		if owner.Budget != owner.Name { // the application's own name for the conversation
+			p.Conversation = r.home.KeyedDigest("payer", owner.Budget)[:digits]
+		}
 	}
 	if owner.User != "" {
 		p.User = r.home.KeyedDigest("payer", owner.User)[:digits]
@@ -71,12 +78,7 @@ type paymentLists struct{ all, own, anonymous string }
 
 func (r *Recorder) paymentListsOf(call *policy.Call) paymentLists {
 	all := r.home.KeyedDigest("payment", call.ContentDigest(r.home.AgentID(call.Agent)))
-	keyOf := func(p payer) string {
-		if p.IsGenerated {
-			p.Conversation = "" // a repeat has another one
-		}
-		return all + " " + p.Conversation + " " + p.User
-	}
+	keyOf := func(p payer) string { return all + " " + p.Conversation + " " + p.User }
 	return paymentLists{all: all, own: keyOf(r.payerOf(call)), anonymous: keyOf(payer{})}
 }
 
@@ -161,8 +163,10 @@ func (r *Recorder) FindRepeat(call *policy.Call) (repeat *policy.Repeat) {
 
 	// Within a conversation, the key tells a repeat from a retry or a further step. Behind the gateway, an SDK has it.
 	own := r.payerOf(call)
-	hasKey := own.Conversation != "" && (call.Key != "" || call.IsIdempotent())
-	isRelated := func(p payment) bool { return !p.differsFrom(own) && (!hasKey || p.Conversation != own.Conversation) }
+	hasKey := own.keyedConversation() != "" && (call.Key != "" || call.IsIdempotent())
+	isRelated := func(p payment) bool {
+		return !p.differsFrom(own) && (!hasKey || p.keyedConversation() != own.keyedConversation())
+	}
 
 	err := r.home.Store.View(func(tx *store.Tx) {
 		// A call must not find itself, so it stays what it was at first.

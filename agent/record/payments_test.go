@@ -61,22 +61,33 @@ func TestFindRepeat_UnlessOwnersDiffer(t *testing.T) {
 }
 
 func TestFindRepeat_InAnotherGeneratedConversation(t *testing.T) {
-	inRun := func(conversation, user string) *policy.Call {
-		call := newPayment(t, payer{conversation: conversation, user: user})
+	type run struct{ id, name, user string }
+	newPaymentIn := func(in run) *policy.Call {
+		call := newPayment(t, payer{conversation: in.id, user: in.user})
 		call.IsGenerated = true
-		call.Key = "the key of " + conversation
+		call.Budget = in.name
 		return call
 	}
 
-	h := newHomeThatAllowsPayments(t)
-	first := inRun("a", "ada")
-	first.Key = "" // or else it would need a region
-	governtest.WantVerdict(t, h, "the first payment", first, effect.Allow)
+	for name, c := range map[string]struct {
+		first, second run
+		repeats       bool
+	}{
+		"unnamed":                     {run{id: "a"}, run{id: "b"}, true},
+		"one name":                    {run{id: "a", name: "x"}, run{id: "b", name: "x"}, true},
+		"two names":                   {run{id: "a", name: "x"}, run{id: "b", name: "y"}, false},
+		"two users":                   {run{id: "a", user: "ada"}, run{id: "b", user: "bob"}, false},
+		"one run, whose key compares": {run{id: "a"}, run{id: "a"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHomeThatAllowsPayments(t)
+			governtest.WantVerdict(t, h, "the first payment", newPaymentIn(c.first), effect.Allow)
 
-	recorder := record.New(h.Home)
-	check.Equal(t, recorder.FindRepeat(inRun("b", "ada")) != nil, true)
-	check.Equal(t, recorder.FindRepeat(inRun("b", "bob")) != nil, false)
-	check.Equal(t, recorder.FindRepeat(inRun("a", "ada")) != nil, false) // the region compares the keys
+			second := newPaymentIn(c.second)
+			second.Key = "a key"
+			check.Equal(t, record.New(h.Home).FindRepeat(second) != nil, c.repeats)
+		})
+	}
 }
 
 func TestFindRepeat_AfterManyOtherCustomers(t *testing.T) {

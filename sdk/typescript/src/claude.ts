@@ -30,9 +30,8 @@ async function validated({ mcpServers = {} }: Options, tool: string, input: unkn
     const schema = own && tools[own].inputSchema;
     if (!schema) continue;
 
-    const validate = async (written: unknown) => (await schema["~standard"].validate(structuredClone(written))).value;
-    const given = (await validate(input)) ?? input; // the server reports invalid arguments
-    return without(given, await findGenerated(schema, validate, input, given));
+    const given = (await schema["~standard"].validate(structuredClone(input))).value;
+    return given ? without(given, await findGenerated(schema, input)) : input; // the server reports invalid arguments
   }
   return input;
 }
@@ -55,7 +54,8 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: dir }: PreToolUseHookInput) => {
     const conversation = tool.startsWith("mcp__") ? session : undefined;
     const scope = sharesCalls ? "" : currentConversation() || session; // that hook knows no scope either
-    const generated = conversation && !(currentConversation() || options.sessionId || options.resume) ? true : undefined;
+    const isNamedByID = options.sessionId || (options.resume && !options.forkSession && !currentConversation());
+    const generated = conversation && !isNamedByID ? true : undefined;
     return { session, call, dir, conversation, generated, scope, cli: "claude-code" };
   };
 

@@ -1,57 +1,51 @@
-// Finds the defaults that a schema generates anew for each call, such as a UUID. They would make each retry a new payment.
+// Finds the defaults that a Zod schema generates anew for each call, such as a UUID. They would make each retry a new payment.
+// It looks into no transform or union, because a value from those may depend on what the model wrote.
 import { setTimeout } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 
 export type Path = string[];
 
-/** Applies a schema to the arguments that a model wrote. It returns undefined if they are invalid. */
-export type Validate = (written: unknown) => Promise<unknown>;
+/** What Zod 4 stores about a schema. Reading `defaultValue` calls the function that makes it, if there is one. */
+interface Definition {
+  type?: string;
+  innerType?: unknown;
+  element?: unknown;
+  shape?: Record<string, unknown>;
+  defaultValue?: unknown;
+}
 
-/** Whether the default at a path is generated, for each schema. */
-const probes = new WeakMap<object, Map<string, Promise<boolean>>>();
+const definitionOf = (schema: unknown): Definition => Object(schema)._zod?.def ?? {};
 
-const isPlain = (value: unknown): value is Record<string, unknown> =>
-  Array.isArray(value) || (value instanceof Object && Object.getPrototypeOf(value) === Object.prototype);
+const isGenerated = new WeakMap<Definition, Promise<boolean>>();
 
-const valueAt = (root: unknown, path: Path): unknown => path.reduce((value, name) => Object(value)[name], root);
+async function hasChangingDefault(definition: Definition): Promise<boolean> {
+  const first = definition.defaultValue;
+  await setTimeout(2); // it may be the time
+  return !isDeepStrictEqual(first, definition.defaultValue);
+}
 
-/** Returns a copy with another value at a path. With undefined, the copy lacks that member. */
-function withValue(root: any, [name, ...rest]: Path, value: unknown): unknown {
-  const copy = Array.isArray(root) ? [...root] : { ...root };
-  copy[name] = rest.length > 0 ? withValue(root[name], rest, value) : value;
-  if (copy[name] === undefined) delete copy[name];
+/** Returns the paths at which a schema generates a default for the arguments that a model wrote. */
+export async function findGenerated(schema: unknown, written: any, path: Path = []): Promise<Path[]> {
+  const definition = definitionOf(schema);
+  if (definition.type === "default" && written === undefined) {
+    return (await isGenerated.getOrInsertComputed(definition, hasChangingDefault)) ? [path] : [];
+  }
+  if (definition.innerType && definition.type !== "catch") return findGenerated(definition.innerType, written, path);
+  if (typeof written !== "object" || written === null) return [];
+
+  const found = [];
+  for (const name of Object.keys(definition.element ? written : (definition.shape ?? {}))) {
+    found.push(...(await findGenerated(definition.element ?? definition.shape![name], written[name], [...path, name])));
+  }
+  return found;
+}
+
+function omit(value: any, [name, ...rest]: Path): unknown {
+  const copy = Array.isArray(value) ? [...value] : { ...value };
+  if (rest.length > 0) copy[name] = omit(value[name], rest);
+  else delete copy[name];
   return copy;
 }
 
-function* addedPaths(given: unknown, written: unknown, parent: Path = []): Generator<Path> {
-  if (!isPlain(given) || !isPlain(written)) return;
-  for (const [name, value] of Object.entries(given)) {
-    if (Object.hasOwn(written, name)) yield* addedPaths(value, written[name], [...parent, name]);
-    else yield [...parent, name];
-  }
-}
-
-async function isGenerated(validate: Validate, written: unknown, path: Path, value: unknown): Promise<boolean> {
-  const yieldsValue = async (input: unknown) => isDeepStrictEqual(valueAt(await validate(input), path), value);
-
-  await setTimeout(2); // a default may be the time
-  if (await yieldsValue(written)) return false;
-
-  // A default gives way to the model's value. Anything else, such as an amount at today's rate, is for the rules to see.
-  return yieldsValue(withValue(written, path, value));
-}
-
-/** Returns the paths of the generated defaults in `given`, which the schema has made of `written`. */
-export async function findGenerated(schema: object, validate: Validate, written: unknown, given: unknown): Promise<Path[]> {
-  const known = probes.getOrInsertComputed(schema, () => new Map());
-  const generated = [];
-  for (const path of addedPaths(given, written)) {
-    const name = JSON.stringify(path.map((part) => (/^\d+$/.test(part) ? 0 : part))); // the items of a list have one schema
-    const probe = () => isGenerated(validate, written, path, valueAt(given, path)).catch(() => (known.delete(name), false));
-    if (await known.getOrInsertComputed(name, probe)) generated.push(path);
-  }
-  return generated;
-}
-
 /** Returns the arguments without the members at these paths. */
-export const without = (given: unknown, paths: Path[]): unknown => paths.reduce((rest, path) => withValue(rest, path, undefined), given);
+export const without = (given: unknown, paths: Path[]): unknown => paths.reduce(omit, given);

@@ -219,12 +219,16 @@ test("a retry has the same key despite generated defaults, which the tool still 
   assert.notEqual(calls[2].key, calls[0].key);
 }, randomUUID(), undefined, "shipping"));
 
-test("the guard sees a changing value that is no default", async (t) => {
+test("the guard sees a value that a transform or a union has made", async (t) => {
   const ask = t.mock.method(Child.prototype, "ask");
-  let rate = 2;
-  const inputSchema = z.object({ euros: z.number() }).transform(({ euros }) => ({ euros, amount: euros * rate++ }));
-  await generateText({ model: modelThatCalls(["refund", { euros: 10 }]), prompt: "go", ...govern({ refund: newTool(() => "paid", { inputSchema }) }) });
-  assert.deepEqual(JSON.parse(`{${ask.mock.calls[0].arguments[0]}}`).input, { euros: 10, amount: 20 });
+  const to = z.string().default(() => randomUUID());
+  const inputSchema = z.object({
+    payee: z.object({ to, account: z.string() }).transform(({ account }) => ({ to: account })),
+    fee: z.union([z.object({ kind: z.literal("any"), to }), z.object({ to: z.string().default("treasury") })]),
+  });
+  const model = modelThatCalls(["refund", { payee: { account: "eve" }, fee: {} }]);
+  await generateText({ model, prompt: "go", ...govern({ refund: newTool(() => "paid", { inputSchema }) }) });
+  assert.deepEqual(JSON.parse(`{${ask.mock.calls[0].arguments[0]}}`).input, { payee: { to: "eve" }, fee: { to: "treasury" } });
 });
 
 test("only the stranger's target is held, also if a tool repeats it as a prompt", () => session(async () => {

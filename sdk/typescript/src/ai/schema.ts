@@ -13,11 +13,11 @@ export function trackGenerated(inputSchema: Tool["inputSchema"]): Tool["inputSch
   const schema = asSchema(inputSchema);
   if (!schema.validate) return inputSchema;
 
-  const valueOf = async (written: unknown) => Object(await schema.validate!(written)).value;
-  return jsonSchema(() => schema.jsonSchema, {
+  // Each request gets a new JSON schema, because a model may copy the default in it.
+  return () => jsonSchema(() => asSchema(inputSchema).jsonSchema, {
     validate: async (written) => {
       const result = await schema.validate!(written);
-      if (result.success) generated.set(Object(result.value), await findGenerated(inputSchema, valueOf, written, result.value));
+      if (result.success) generated.set(Object(result.value), await findGenerated(inputSchema, written));
       return result;
     },
   });
