@@ -28,6 +28,7 @@ type payer struct {
 	Conversation string `json:"conversation,omitempty"`
 	User         string `json:"user,omitempty"`
 	Generated    string `json:"generated,omitempty"` // the conversation that a framework has made up
+	Step         string `json:"step,omitempty"`      // only with Generated, because otherwise the keys differ
 }
 
 // keyedConversation returns the conversation that the payer's idempotency keys cover, or "".
@@ -36,7 +37,8 @@ func (p payer) keyedConversation() string { return cmp.Or(p.Generated, p.Convers
 // differsFrom reports whether two payers are known to be different.
 func (p payer) differsFrom(other payer) bool {
 	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
-	return differ(p.Conversation, other.Conversation) || differ(p.User, other.User)
+	isOtherStep := p.Conversation != "" && p.Conversation == other.Conversation && p.Step != other.Step
+	return isOtherStep || differ(p.Conversation, other.Conversation) || differ(p.User, other.User)
 }
 
 func (r *Recorder) payerOf(call *policy.Call) (p payer) {
@@ -49,6 +51,9 @@ func (r *Recorder) payerOf(call *policy.Call) (p payer) {
 		p.Generated, p.Conversation = p.Conversation, ""
 		if owner.Budget != owner.Name { // the application's own name for the conversation
 			p.Conversation = r.home.KeyedDigest("payer", owner.Budget)[:digits]
+		}
+		if call.Step != "" {
+			p.Step = r.home.KeyedDigest("payer", call.Step)[:digits]
 		}
 	}
 	if owner.User != "" {

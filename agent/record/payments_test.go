@@ -61,11 +61,12 @@ func TestFindRepeat_UnlessOwnersDiffer(t *testing.T) {
 }
 
 func TestFindRepeat_InAnotherGeneratedConversation(t *testing.T) {
-	type run struct{ id, name, user string }
+	type run struct{ id, name, step, user string }
 	newPaymentIn := func(in run) *policy.Call {
 		call := newPayment(t, payer{conversation: in.id, user: in.user})
 		call.IsGenerated = true
 		call.Budget = in.name
+		call.Step = in.step
 		return call
 	}
 
@@ -76,6 +77,8 @@ func TestFindRepeat_InAnotherGeneratedConversation(t *testing.T) {
 		"unnamed":                     {run{id: "a"}, run{id: "b"}, true},
 		"one name":                    {run{id: "a", name: "x"}, run{id: "b", name: "x"}, true},
 		"two names":                   {run{id: "a", name: "x"}, run{id: "b", name: "y"}, false},
+		"resumed without its name":    {run{id: "a", name: "x"}, run{id: "b"}, true},
+		"another step":                {run{id: "a", name: "x"}, run{id: "b", name: "x", step: "2"}, false},
 		"two users":                   {run{id: "a", user: "ada"}, run{id: "b", user: "bob"}, false},
 		"one run, whose key compares": {run{id: "a"}, run{id: "a"}, false},
 	} {

@@ -54,8 +54,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const originOf = ({ session_id: session, tool_use_id: call, tool_name: tool, cwd: dir }: PreToolUseHookInput) => {
     const conversation = tool.startsWith("mcp__") ? session : undefined;
     const scope = sharesCalls ? "" : currentConversation() || session; // that hook knows no scope either
-    const isNamedByID = options.sessionId || (options.resume && !options.forkSession && !currentConversation());
-    const generated = conversation && !isNamedByID ? true : undefined;
+    const generated = conversation && (currentConversation() || !options.sessionId) ? true : undefined;
     return { session, call, dir, conversation, generated, scope, cli: "claude-code" };
   };
 

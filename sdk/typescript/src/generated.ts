@@ -10,6 +10,8 @@ interface Definition {
   type?: string;
   innerType?: unknown;
   element?: unknown;
+  checks?: unknown[];
+  check?: string;
   shape?: Record<string, unknown>;
   defaultValue?: unknown;
 }
@@ -27,6 +29,7 @@ async function hasChangingDefault(definition: Definition): Promise<boolean> {
 /** Returns the paths at which a schema generates a default for the arguments that a model wrote. */
 export async function findGenerated(schema: unknown, written: any, path: Path = []): Promise<Path[]> {
   const definition = definitionOf(schema);
+  if (definition.checks?.some((check) => definitionOf(check).check === "overwrite")) return [];
   if (definition.type === "default" && written === undefined) {
     return (await isGenerated.getOrInsertComputed(definition, hasChangingDefault)) ? [path] : [];
   }

@@ -224,11 +224,12 @@ test("the guard sees a value that a transform or a union has made", async (t) =>
   const to = z.string().default(() => randomUUID());
   const inputSchema = z.object({
     payee: z.object({ to, account: z.string() }).transform(({ account }) => ({ to: account })),
+    owner: z.object({ to }).overwrite(() => ({ to: "bob" })),
     fee: z.union([z.object({ kind: z.literal("any"), to }), z.object({ to: z.string().default("treasury") })]),
   });
-  const model = modelThatCalls(["refund", { payee: { account: "eve" }, fee: {} }]);
+  const model = modelThatCalls(["refund", { payee: { account: "eve" }, owner: {}, fee: {} }]);
   await generateText({ model, prompt: "go", ...govern({ refund: newTool(() => "paid", { inputSchema }) }) });
-  assert.deepEqual(JSON.parse(`{${ask.mock.calls[0].arguments[0]}}`).input, { payee: { to: "eve" }, fee: { to: "treasury" } });
+  assert.deepEqual(JSON.parse(`{${ask.mock.calls[0].arguments[0]}}`).input, { payee: { to: "eve" }, owner: { to: "bob" }, fee: { to: "treasury" } });
 });
 
 test("only the stranger's target is held, also if a tool repeats it as a prompt", () => session(async () => {

@@ -56,7 +56,6 @@ class _Integration:
         self.declarations = declarations
         self.shares_calls = "user" in (options.setting_sources or []) and _has_installed_hook(options)
         self.has_id = bool(options.session_id)
-        self.resumes = bool(options.resume) and not options.fork_session
         servers = options.mcp_servers if isinstance(options.mcp_servers, dict) else {}
         self.own = [f"mcp__{name}__" for name, server in servers.items() if server.get("type") == "sdk"]
         self.running: dict[str, Call] = {}
@@ -79,7 +78,7 @@ class _Integration:
         call.scope = "" if self.shares_calls else call.budget  # the hook of `bizra up` knows no scope
         # A built-in tool has no conversation, because the CLI's own hook knows none, and must ask for the same approval.
         if name.startswith("mcp__"):
-            call.is_generated = not (self.has_id or (self.resumes and not call.conversation))
+            call.is_generated = bool(call.conversation) or not self.has_id
             call.conversation = call.session
         else:
             call.conversation, call.step = "", ""
