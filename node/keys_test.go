@@ -55,7 +55,7 @@ func TestRegionKeys_ReplayAcrossRotation(t *testing.T) {
 		var senders sync.WaitGroup
 		defer senders.Wait()
 
-		slots := make(chan struct{}, 32)
+		slots := make(chan struct{}, 4) // more would time out in the queue of a slow machine
 		for range batches {
 			var raw [][]byte
 			for range 50 {

@@ -110,6 +110,7 @@ func TestNotReady_UntilCaughtUp(t *testing.T) {
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	const batches, batch = 10, 300
 	for i := range batches {
+		operator.NowMillis = time.Now().UnixMilli() // on a slow machine, all batches take longer than a proof is valid
 		var proofs [][]byte
 		for j := range batch {
 			id := fmt.Sprintf("agent-%d-%d", i, j)

@@ -45,8 +45,18 @@ func TestUpgrade_UnderLoad(t *testing.T) {
 		t.Errorf("the voters ran the programs %v, want two", versions)
 	}
 
+	awaitActivation(t, r) // or else its entry could arrive while the voters are compared
 	checkVoters(t, r.Voters, record.Acked())
 	t.Logf("%d proofs were acknowledged, and none is lost", record.Len())
+}
+
+// awaitActivation waits until an upgraded region has activated the new state version.
+func awaitActivation(t *testing.T, r *Region) {
+	t.Helper()
+	check.Eventually(t, 3*time.Minute, "the region activates state version 5", func() bool {
+		status, err := r.Voters[0].Status(t.Context())
+		return err == nil && status.StateVersion.Active == 5
+	})
 }
 
 // TestUpgrade_ToPolicyVersion2 upgrades a shop's region, and applies its policy as soon as the region can run it.
@@ -70,10 +80,7 @@ func TestUpgrade_ToPolicyVersion2(t *testing.T) {
 			}
 		}
 	}
-	check.Eventually(t, 3*time.Minute, "the region activates state version 5", func() bool {
-		status, err := r.Voters[0].Status(t.Context())
-		return err == nil && status.StateVersion.Active == 5
-	})
+	awaitActivation(t, r)
 	if stderr, code := apply(); code != 0 {
 		t.Fatalf("exit %d: %s", code, stderr)
 	}
