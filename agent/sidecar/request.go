@@ -170,13 +170,7 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 	case "check":
 		err = json.Unmarshal(value, &r.call.CheckOnly)
 	case "declared":
-		// The decoder would accept repeated names.
-		if _, err := pci.Parse(value, pci.Limits{}); err != nil {
-			return err
-		}
-		decoder := json.NewDecoder(bytes.NewReader(value))
-		decoder.DisallowUnknownFields()
-		err = decoder.Decode(&r.call.Declared)
+		err = decodeDeclaration(value, &r.call)
 	case "output", "error":
 		// If a line has both, the error counts.
 		if !r.result.Failed {
@@ -191,6 +185,18 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 		err = errors.New("unknown field: check the spelling, or update bizra")
 	}
 	return err
+}
+
+// decodeDeclaration sets what the call's tool declares. It rejects unknown and repeated names.
+func decodeDeclaration(value json.RawMessage, call *policy.Call) error {
+	// The decoder would accept repeated names.
+	if _, err := pci.Parse(value, pci.Limits{}); err != nil {
+		return err
+	}
+
+	decoder := json.NewDecoder(bytes.NewReader(value))
+	decoder.DisallowUnknownFields()
+	return decoder.Decode(&call.Declared)
 }
 
 func parseID(value json.RawMessage) (json.RawMessage, error) {

@@ -44,7 +44,7 @@ func (o *Operator) rejectApprovedCalls(ctx context.Context) error {
 			err = receipt.Err()
 		}
 		if err != nil {
-			return fmt.Errorf("failed to reject the approved call %.12s, so reopen the region again: %w", request.Call, err)
+			return fmt.Errorf("reopen the region again, because call %.12s was not rejected: %w", request.Call, err)
 		}
 		o.logf("rejected call %.12s to %q by %q, which was approved and may already have run",
 			request.Call, request.Tool, request.Name)
