@@ -104,7 +104,8 @@ mcp) ## Run the official MCP conformance suite with and without `bizra mcp`, and
 	build
 	"$GO" build -o bin/mcp/ github.com/modelcontextprotocol/go-sdk/conformance/everything-server
 	npm ci --prefix test/mcp --ignore-scripts --no-audit --no-fund --loglevel error
-	PATH=$PWD/bin/mcp:$PATH test/sdk/workstation node --test --test-concurrency=1 --test-reporter=spec "$@" test/mcp/*.test.mjs
+	PATH=$PWD/bin/mcp:$PATH test/sdk/workstation sh -c 'sign-approval --run bizra constitution apply test/mcp/policy.yaml --yes >/dev/null && exec "$@"' sh \
+		node --test --test-concurrency=1 --test-reporter=spec "$@" test/mcp/*.test.mjs
 	;;
 vuln) ## Scan the release binaries for known vulnerabilities; the images contain no other code. GOVULNDB=URL selects the database
 	# govulncheck needs the symbol table, which a release omits. These builds differ from a release only in that.
