@@ -32,6 +32,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -409,7 +410,8 @@ func (d *approvalFixture) wantReports(after string, want int) {
 	region := d.home.Connect(client.Config{})
 	defer region.Close()
 
-	found, err := (&operate.PassageFinder{Region: region}).RunRound(d.t.Context())
+	ctx := client.AwaitIndex(d.t.Context(), func(wire.IndexLag) {})
+	found, err := (&operate.PassageFinder{Region: region}).RunRound(ctx)
 	if err != nil || found.Reports != want {
 		d.t.Fatalf("after %s, the region has %d reports (%v), want %d", after, found.Reports, err, want)
 	}
@@ -432,7 +434,7 @@ func TestApprovalPage_ReportsOnlyShownInjection(t *testing.T) {
 	d.submitForm(id, shown)
 	d.wantReports("a form for a text that was replaced", 0)
 
-	d.submitForm(id, d.get("/approvals/"+id+"?step=report"))
+	t.Logf("the response to the form:\n%s", d.submitForm(id, d.get("/approvals/"+id+"?step=report")))
 	d.wantReports("a form for the current text", 1)
 	if got := d.followInjection("second", ""); !strings.Contains(got.Message(), "An approver rejected") {
 		t.Errorf("after the report, the call gets %q, want a rejection", got.Message())
