@@ -41,6 +41,11 @@ func TestDiskCheck_FindsFlippedBitWithoutStoppingVoter(t *testing.T) {
 				t.Errorf("the check has found %q, want damage and how to repair it", fault)
 			}
 			check.NoError(t, v.Running().Failure())
+
+			// Stopping may compact the table, and would then rightly fail.
+			file = check.Must(os.OpenFile(path, os.O_WRONLY, 0))
+			_, err = file.WriteAt(data[at:at+1], int64(at))
+			check.NoError(t, err, file.Close())
 		})
 	}
 }

@@ -539,7 +539,8 @@ def test_claude_and_the_installed_hook_record_a_call_once():
 
 def test_claude_governs_a_subagent():
     shop = Shop(LookupError)
-    run_claude(shop, delegate=True)
+    with bizra.session(uuid.uuid4().hex):  # or else its payments would repeat those of another test
+        run_claude(shop, delegate=True)
     assert sorted(shop.paused) == ["forged", "signed"]
     assert sorted(shop.ran) == ["missing", "signed", "small"]
     assert results().count(("mcp__shop__refund", "done")) == 2
@@ -580,7 +581,7 @@ def test_claude_leaves_out_the_installed_hook_and_says_so():
     shop = Shop(LookupError)
     subprocess.run(["bizra", "up", "--hook-only", "--yes", "--cli", "claude-code"], check=True)
     try:
-        with pytest.warns(UserWarning, match="skips your Claude Code user settings"):
+        with pytest.warns(UserWarning, match="skips your Claude Code user settings"), bizra.session(uuid.uuid4().hex):
             run_claude(shop, settings=None)
     finally:
         subprocess.run(["sign-approval", "--run", "bizra", "down", "--hook-only", "--yes", "--cli", "claude-code"], check=True)

@@ -40,8 +40,8 @@ test("an input that the application changes in its answer is judged again", asyn
   const ran = [];
   const canUseTool = async (_, { amount }, { decisionReason }) =>
     amount > 100 ? { behavior: "deny", message: decisionReason } : { behavior: "allow", updatedInput: { amount: amount * 10 } };
-  const results = await converse([refund(4), refund(90)], govern({ mcpServers: shop(ran), canUseTool }, { mcp__shop__refund: payment }));
-  assert.deepEqual(ran, [40]);
+  const results = await converse([refund(5), refund(90)], govern({ mcpServers: shop(ran), canUseTool }, { mcp__shop__refund: payment }));
+  assert.deepEqual(ran, [50]);
   assert.match(results[1], /bizra approve/);
 });
 
