@@ -52,8 +52,8 @@ type Call struct {
 	// Conversation is the name under which the application can resume the conversation. An approval or a rejection is
 	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
 	Conversation string
-	// IsGenerated says that a framework has made up Conversation, so a run with another one may repeat this one.
-	// Only Budget, if it is another name, then tells the application's conversations apart.
+	// IsGenerated says that a framework has made up Conversation, so it changes if the run is repeated. The
+	// application's own name for the conversation, if it has one, is then in Budget.
 	IsGenerated bool
 
 	// User is the end user that a model request names. The member "user" of Context replaces it; see [Call.Owner].

@@ -23,7 +23,8 @@ func (o *Operator) Reopen(ctx context.Context, recovery *wire.RecoveryStatus) (*
 	return o.Do(ctx, Action{Name: action.RegionReopen, Data: map[string]any{"generation": recovery.Generation}})
 }
 
-// rejectApprovedCalls does nothing if the region is open, because its approvals are then new.
+// rejectApprovedCalls rejects each call with an unused single-use approval. It does nothing if the region has already
+// been reopened, because any approval was then given after the recovery.
 func (o *Operator) rejectApprovedCalls(ctx context.Context) error {
 	approved, err := o.Client.Inbox(ctx, client.InboxQuery{State: outcome.RequestApproved})
 	if err != nil {
