@@ -108,7 +108,8 @@ func TestNotReady_UntilCaughtUp(t *testing.T) {
 	dir := nodes[2].dataDir.Dir
 	closeNode(t, nodes[2])
 	operator := fed.Operator("a", time.Now().UnixMilli())
-	const batches, batch = 10, 300
+	const batches = 10
+	batch := check.ByTier(30, 300)
 	for i := range batches {
 		operator.NowMillis = time.Now().UnixMilli() // on a slow machine, all batches take longer than a proof is valid
 		var proofs [][]byte
@@ -141,7 +142,7 @@ func TestNotReady_UntilCaughtUp(t *testing.T) {
 		waits.Go(func() {
 			if !check.Within(check.Patience, func() bool { return n.NotReady() == "" }) {
 				t.Errorf("%s is not ready: %s", n.dataDir.Identity.Name, n.NotReady())
-			} else if size := n.ledgerSize(); size <= batches*batch {
+			} else if size := n.ledgerSize(); size <= int64(batches*batch) {
 				t.Errorf("%s is ready with %d entries, of more than %d", n.dataDir.Identity.Name, size, batches*batch)
 			}
 		})

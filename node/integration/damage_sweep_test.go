@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -106,10 +107,12 @@ func (u *usedRegion) revertErasure(t *testing.T) fileDamage {
 	return fileDamage{}
 }
 
-// sweep runs the cases, and counts their outcomes.
+// sweep runs the cases, and counts their outcomes. Under the race detector, it runs a random tenth.
 func sweep(t *testing.T, cases []fileDamage, run func(*testing.T, fileDamage) (outcome string)) {
 	t.Helper()
 	slices.SortFunc(cases, func(a, b fileDamage) int { return cmp.Compare(a.title, b.title) })
+	random := rand.New(rand.NewPCG(check.Seed(t), 0))
+	cases = slices.DeleteFunc(cases, func(fileDamage) bool { return random.IntN(check.ByTier(10, 1)) != 0 })
 	outcomes := make([]string, len(cases))
 
 	// A case often waits for an election or the disk, so more run at once than `go test` would allow.

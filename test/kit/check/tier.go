@@ -20,9 +20,10 @@ func E2E(t testing.TB) {
 }
 
 // ByTier returns quick in the first tier, and thorough with BIZRA_E2E=1. With it, an expensive test of a guarantee
-// stays in the first tier with fewer cases.
+// stays in the first tier with fewer cases. It also returns quick under the race detector, where everything is much
+// slower, and Pebble records a stack trace for each read of a table.
 func ByTier(quick, thorough int) int {
-	if E2EEnabled() {
+	if E2EEnabled() && !hasRaceDetector {
 		return thorough
 	}
 	return quick
