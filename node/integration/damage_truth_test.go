@@ -375,7 +375,14 @@ func (e *examination) isIndexRefused(err error) bool {
 
 func (e *examination) checkCallIndex() {
 	ctx := client.AwaitIndex(e.t.Context(), func(wire.IndexLag) {})
-	page, err := e.client.Calls("").List(ctx, wire.CallQuery{Tool: "Bash", Limit: wire.PageItemsMax})
+	var page *wire.CallPage
+	var err error
+
+	// A restored node tells clients to retry until it has indexed a first batch, and this client never retries.
+	check.Eventually(e.t, check.Patience, "the call index is checked against the ledger", func() bool {
+		page, err = e.client.Calls("").List(ctx, wire.CallQuery{Tool: "Bash", Limit: wire.PageItemsMax})
+		return err == nil || !strings.Contains(err.Error(), "is being checked against the ledger")
+	})
 	if e.isIndexRefused(err) {
 		return
 	}
