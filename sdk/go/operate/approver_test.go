@@ -21,6 +21,12 @@ func TestCheck_RejectsCallForAnotherKey(t *testing.T) {
 	wantError(t, call.Check(ApproveOnce), "you cannot approve this call")
 }
 
+func TestNeeds_NamesEachTeamOnce(t *testing.T) {
+	call := confirmedCall()
+	call.Missing = []string{"team:finance", "team:cfo", "team:finance"}
+	check.Equal(t, call.Needs(), "team cfo and team finance (2 must sign)")
+}
+
 func TestCheck_ApprovesPaymentOnlyOnce(t *testing.T) {
 	call := confirmedCall()
 	check.NoError(t, call.Check(ApproveFor))

@@ -198,12 +198,20 @@ func (c *PendingCall) Needs() string {
 	if len(c.Missing) > 0 {
 		needed = c.Missing
 	}
+
+	seats := map[string]int{}
 	for _, by := range needed {
+		seats[by]++
+	}
+	for _, by := range slices.Sorted(maps.Keys(seats)) {
+		signer := "an approver for " + describe.OwnerName(c.Owner)
 		if team, isTeam := strings.CutPrefix(by, effect.TeamPrefix); isTeam {
-			signers = append(signers, "team "+team)
-		} else {
-			signers = append(signers, "an approver for "+describe.OwnerName(c.Owner))
+			signer = "team " + team
 		}
+		if seats[by] > 1 {
+			signer += fmt.Sprintf(" (%d must sign)", seats[by])
+		}
+		signers = append(signers, signer)
 	}
 	return cmp.Or(strings.Join(signers, " and "), "an operator or an approver for "+describe.OwnerName(c.Owner))
 }
