@@ -107,8 +107,8 @@ func (p *receiptPrinter) writeReceipt(
 		}
 	}
 
-	if !receipt.Accepted() {
-		line(callview.GateLabel(" ", "why"), p.explainDenial(receipt))
+	if why := p.explainDenial(receipt); why != "" {
+		line(callview.GateLabel(" ", "why"), why)
 	}
 	if receipt.Verdict == outcome.Recorded || (receipt.Allowed() && receipt.HasUnknownTool()) {
 		line(callview.GateLabel(" ", "note"), receipt.Message)
@@ -122,7 +122,12 @@ func (p *receiptPrinter) writeReceipt(
 	line(callview.GateLabel(" ", "finality"), describe.Finality(receipt))
 }
 
+// explainDenial returns "" for an accepted proof, and for a rule without a message.
 func (p *receiptPrinter) explainDenial(denial *outcome.Receipt) string {
+	if denial.Accepted() {
+		return ""
+	}
+
 	// The line of the ethics gate has named the rule.
 	text := denial.Message
 	if denial.Ruling != nil && denial.Fate != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial: a denial shows only what failed, and its reason once. What was not
@@ -68,5 +69,23 @@ func TestReceiptPrinter_ShowsOnlyFailedGatesOnDenial(t *testing.T) {
 			t.Errorf("%v: want the gates %s, the advice once and no control characters, got\n%s",
 				c.receipt.Code, c.gates, out.String())
 		}
+	}
+}
+
+func TestReceiptPrinter_OmitsEmptyExplanation(t *testing.T) {
+	payload := check.Must(client.Action{Tool: "refund"}.Transition("s1", session.Computing))
+	sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{3}), AgentID: "bot"}
+	proof := check.Must(client.Complete(payload, sender, client.Context{PolicyHash: strings.Repeat("ab", 32)}))
+
+	denial := &outcome.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Action: payload.Action}
+	denial.Fate = fate.Evaluate(&fate.Facts{RuleDenies: true}, 0.95)
+	denial.Ruling = &outcome.RuleDecision{Rule: "only-dollars"}
+	denial.Message = denial.Ruling.Announce()
+
+	var out strings.Builder
+	printer := &receiptPrinter{cmd: &cobra.Command{}, out: &out, width: 80, names: strings.NewReplacer()}
+	check.NoError(t, printer.write(wire.ProofResult{Receipt: denial}, proof.Submission()))
+	if got := out.String(); !strings.Contains(got, "only-dollars") || strings.Contains(got, "why") {
+		t.Errorf("want the rule's name and no line \"why\", got\n%s", got)
 	}
 }
