@@ -35,7 +35,7 @@ Here, one machine ran all four regions. In production, independent parties must 
 Try next
    make install               # add the binaries to your PATH
    bizra dev                  # start four regions, and follow the README
-   bizra-sim --nodes 10000    # run the full simulation (about 2 minutes and 5 GiB)
+   bizra-sim --nodes 10000    # run the full simulation, which takes minutes
 `
 
 func main() {
