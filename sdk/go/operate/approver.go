@@ -354,8 +354,9 @@ func (c *PendingCall) checkApproval(choice Choice) error {
 	case c.Warning != "":
 		return errors.New(c.Warning)
 	case c.NeedsOtherKey && c.NeedsTeam():
-		return fmt.Errorf("you cannot approve this call: it requires an approver in %s, whose owner is not %s; "+
-			"an operator can add one with `bizra invite approver`", c.Needs(), describe.OwnerName(c.Owner))
+		return fmt.Errorf("you cannot approve this call: it requires %s, other than the agent's owner, %s; "+
+			"to add a member, run `bizra invite approver --name NAME --owner NAME --teams TEAM`",
+			c.Needs(), describe.OwnerName(c.Owner))
 	case c.NeedsOtherKey:
 		return fmt.Errorf("you cannot approve this call: it requires %s", c.Needs())
 	case c.Hidden:

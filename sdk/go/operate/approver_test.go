@@ -24,7 +24,7 @@ func TestCheck_RejectsCallForAnotherKey(t *testing.T) {
 func TestNeeds_NamesEachTeamOnce(t *testing.T) {
 	call := confirmedCall()
 	call.Missing = []string{"team:finance", "team:cfo", "team:finance"}
-	check.Equal(t, call.Needs(), "team cfo and team finance (2 must sign)")
+	check.Equal(t, call.Needs(), "team cfo and 2 members of team finance")
 }
 
 func TestCheck_ApprovesPaymentOnlyOnce(t *testing.T) {

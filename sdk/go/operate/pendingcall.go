@@ -204,16 +204,22 @@ func (c *PendingCall) Needs() string {
 		seats[by]++
 	}
 	for _, by := range slices.Sorted(maps.Keys(seats)) {
-		signer := "an approver for " + describe.OwnerName(c.Owner)
-		if team, isTeam := strings.CutPrefix(by, effect.TeamPrefix); isTeam {
-			signer = "team " + team
-		}
-		if seats[by] > 1 {
-			signer += fmt.Sprintf(" (%d must sign)", seats[by])
-		}
-		signers = append(signers, signer)
+		signers = append(signers, c.describeSeats(by, seats[by]))
 	}
 	return cmp.Or(strings.Join(signers, " and "), "an operator or an approver for "+describe.OwnerName(c.Owner))
+}
+
+// describeSeats says who can fill count seats that each require by.
+func (c *PendingCall) describeSeats(by string, count int) string {
+	team, isTeam := strings.CutPrefix(by, effect.TeamPrefix)
+	switch {
+	case !isTeam:
+		return "an approver for " + describe.OwnerName(c.Owner)
+	case count > 1:
+		return fmt.Sprintf("%d members of team %s", count, team)
+	default:
+		return "team " + team
+	}
 }
 
 // Counted returns the amounts that the region would count against its limits. If the region did not receive the
