@@ -113,6 +113,10 @@ func sweep(t *testing.T, cases []fileDamage, run func(*testing.T, fileDamage) (o
 	slices.SortFunc(cases, func(a, b fileDamage) int { return cmp.Compare(a.title, b.title) })
 	random := rand.New(rand.NewPCG(check.Seed(t), 0))
 	cases = slices.DeleteFunc(cases, func(fileDamage) bool { return random.IntN(check.ByTier(10, 1)) != 0 })
+	if len(cases) == 0 {
+		t.Fatal("the sample has no case")
+	}
+
 	outcomes := make([]string, len(cases))
 
 	// A case often waits for an election or the disk, so more run at once than `go test` would allow.

@@ -379,7 +379,7 @@ func (e *examination) checkCallIndex() {
 	var err error
 
 	// A restored node tells clients to retry until it has indexed a first batch, and this client never retries.
-	check.Eventually(e.t, check.Patience, "the call index is checked against the ledger", func() bool {
+	check.Eventually(e.t, check.Patience, "the restored node answers searches", func() bool {
 		page, err = e.client.Calls("").List(ctx, wire.CallQuery{Tool: "Bash", Limit: wire.PageItemsMax})
 		return err == nil || !strings.Contains(err.Error(), "is being checked against the ledger")
 	})
