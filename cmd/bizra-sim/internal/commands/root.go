@@ -79,8 +79,8 @@ Network latency comes from a geographic model. CPU, disk and bandwidth are unlim
 can't show how much load real nodes can handle.
 
 By default, it simulates 10,000 nodes in 10 regions. Two regions turn Byzantine, and another
-region's leader loses power. This takes minutes and several GiB of memory, of which it prints an
-estimate first. A run with a few hundred nodes finishes in seconds.
+region's leader loses power. This takes minutes. It prints a memory estimate before it starts.
+A run with a few hundred nodes finishes in seconds.
 
 Use flags to customize the size and faults. --byzantine, --loss, --crash and --partition replace
 the default faults, or add to the scenario's faults if you pass --scenario. For a run without faults,
