@@ -111,7 +111,7 @@ func (f *Federation) addExampleFinder(rules constitution.Constitution) (*constit
 
 func (f *Federation) approveByQuorum(ctx context.Context, was, next *federation.Document) (err error) {
 	for _, region := range was.Regions[:federation.DecisionQuorum(len(was.Regions))] {
-		operator := &operate.Operator{Client: f.clients[region.Name]}
+		operator := &operate.Operator{Client: f.clients[region.Name], IsOneProgram: true}
 		if operator.Key, err = f.operatorKey(region.Name); err != nil {
 			return err
 		}

@@ -90,7 +90,7 @@ func (o *Operator) Propose(
 	}
 
 	if next.Constitution.Version2 && !current.Constitution.Version2 {
-		if err := CheckVersion2(ctx, o.Client); err != nil {
+		if err := o.CheckVersion2(ctx); err != nil {
 			return Proposal{}, err
 		}
 	}

@@ -9,22 +9,22 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/sdk/go/client"
 )
 
 const (
 	version2State = 5 // the first state version that accepts a policy with version: 2
 
-	// A node that has just started has not heard from the other regions yet.
-	reportsTimeout = 30 * time.Second
+	// A node that has just started has not heard from the other regions yet. Each reports every 30 s, but its first
+	// report may be due before it has a leader or knows its version.
+	reportsTimeout = 65 * time.Second
 	reportsPoll    = 250 * time.Millisecond
 )
 
 // CheckVersion2 fails unless every region can run a policy with version: 2. One that cannot would go on allowing calls
 // under the old policy.
-func CheckVersion2(ctx context.Context, region *client.Client) error {
+func (o *Operator) CheckVersion2(ctx context.Context) error {
 	for deadline := time.Now().Add(reportsTimeout); ; {
-		status, err := region.Status(ctx)
+		status, err := o.Client.Status(ctx)
 		if err != nil {
 			return fmt.Errorf("check that every region can run a policy with version: 2: %w", err)
 		}
@@ -32,6 +32,7 @@ func CheckVersion2(ctx context.Context, region *client.Client) error {
 		var older, silent []string
 		for _, name := range slices.Sorted(maps.Keys(status.StateVersion.Regions)) {
 			switch version := status.StateVersion.Regions[name]; {
+			case o.IsOneProgram:
 			case version == 0:
 				silent = append(silent, "region "+name)
 			case version < version2State:

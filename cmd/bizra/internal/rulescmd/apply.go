@@ -257,7 +257,8 @@ func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, cha
 		return nil
 	}
 	if layer.Version2 && !change.active.Region.Version2 && !change.document.Constitution.Version2 {
-		if err := operate.CheckVersion2(cmd.Context(), change.region); err != nil {
+		operator := operate.Operator{Client: change.region}
+		if err := operator.CheckVersion2(cmd.Context()); err != nil {
 			return err
 		}
 		cli.Note(cmd, upgradeGuardsFirst)
