@@ -38,7 +38,7 @@ type receipt struct {
 
 // writeFederation gives the federation the default constitution of the program, which may be an earlier release.
 func writeFederation(ctx context.Context, bizra, dir string, regions []string, voters int) error {
-	law, err := exec.CommandContext(ctx, bizra, "constitution", "show", "--default").Output() //nolint:gosec // the caller's
+	law, err := exec.CommandContext(ctx, bizra, "constitution", "show", "--default").Output()
 	if err != nil {
 		return err
 	}

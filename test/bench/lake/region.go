@@ -27,7 +27,8 @@ const (
 // startRegion starts the only voter of the region in dir, which it bootstraps if necessary.
 func startRegion(bizra, dir string) (*proc.Node, error) {
 	if _, err := os.Stat(dir); err != nil {
-		if err := newfederation.Run("--name", "bench", "--region-names", "a", "--voters", "1", "--out", dir); err != nil {
+		err := newfederation.Run("--name", "bench", "--region-names", "a", "--voters", "1", "--out", dir)
+		if err != nil {
 			return nil, err
 		}
 	}
