@@ -107,16 +107,13 @@ func (u *usedRegion) revertErasure(t *testing.T) fileDamage {
 	return fileDamage{}
 }
 
-// sweep runs the cases, and counts their outcomes. Under the race detector, it runs a random tenth.
+// sweep runs the cases, and counts their outcomes. Under the race detector, it runs the first and a random tenth.
 func sweep(t *testing.T, cases []fileDamage, run func(*testing.T, fileDamage) (outcome string)) {
 	t.Helper()
 	slices.SortFunc(cases, func(a, b fileDamage) int { return cmp.Compare(a.title, b.title) })
 	random := rand.New(rand.NewPCG(check.Seed(t), 0))
-	cases = slices.DeleteFunc(cases, func(fileDamage) bool { return random.IntN(check.ByTier(10, 1)) != 0 })
-	if len(cases) == 0 {
-		t.Fatal("the sample has no case")
-	}
-
+	isLeftOut := func(fileDamage) bool { return random.IntN(check.ByTier(10, 1)) != 0 }
+	cases = append(cases[:1], slices.DeleteFunc(cases[1:], isLeftOut)...)
 	outcomes := make([]string, len(cases))
 
 	// A case often waits for an election or the disk, so more run at once than `go test` would allow.
