@@ -354,8 +354,8 @@ func (c *PendingCall) checkApproval(choice Choice) error {
 	case c.Warning != "":
 		return errors.New(c.Warning)
 	case c.NeedsOtherKey && c.NeedsTeam():
-		return fmt.Errorf("you cannot approve this call: it requires %s, other than the agent's owner, %s; "+
-			"to add a member, run `bizra invite approver --name NAME --owner NAME --teams TEAM`",
+		return fmt.Errorf("you cannot approve this call: it requires %s; the agent's owner, %s, cannot sign for a "+
+			"team, but `bizra invite approver --name NAME --owner NAME --teams TEAM` adds a member",
 			c.Needs(), describe.OwnerName(c.Owner))
 	case c.NeedsOtherKey:
 		return fmt.Errorf("you cannot approve this call: it requires %s", c.Needs())
