@@ -3,6 +3,7 @@ package dev
 import (
 	"context"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -17,6 +18,7 @@ import (
 const (
 	adoptionTimeout = 2 * time.Minute
 	adoptionPoll    = 50 * time.Millisecond
+	upgradeTimeout  = 3 * time.Minute // a leader first tries to activate a state version after one minute
 )
 
 // updateConstitution activates [Config.Constitution]. Without one, it upgrades the default constitution of 0.1.0, and
@@ -35,8 +37,54 @@ func (f *Federation) updateConstitution(ctx context.Context) error {
 		return err
 	}
 
+	if rules.Version2 {
+		if err := f.awaitVersion2(ctx); err != nil {
+			return err
+		}
+	}
+
 	f.Adopted, err = f.applyConstitution(ctx, rules)
 	return err
+}
+
+// awaitVersion2 waits until every node accepts a policy with version: 2. In a directory from 0.1.0, each region must
+// first activate a newer state version. One that has not would go on allowing calls under the old policy.
+func (f *Federation) awaitVersion2(ctx context.Context) error {
+	isOlder := func(n *node.Node) bool {
+		status, err := n.Status()
+		return err != nil || status.StateVersion.Active < operate.Version2State
+	}
+	if !slices.ContainsFunc(f.Nodes, isOlder) {
+		return nil
+	}
+
+	f.Log.Warn("waiting a minute or two for the regions to upgrade their state, which this policy needs")
+	ctx, cancel := context.WithTimeout(ctx, upgradeTimeout)
+	defer cancel()
+
+	if err := f.awaitNone(ctx, isOlder); err != nil {
+		return fmt.Errorf("a policy with version: 2 needs state version %d in every region: "+
+			"run `bizra dev` without --constitution, and see `bizra status`: %w", operate.Version2State, err)
+	}
+	return nil
+}
+
+// awaitNone waits until no node is behind.
+func (f *Federation) awaitNone(ctx context.Context, isBehind func(*node.Node) bool) error {
+	for slices.ContainsFunc(f.Nodes, isBehind) {
+		if err := periodic.Sleep(ctx, adoptionPoll); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitDocument waits until all nodes have a version of the federation document, or a later one.
+func (f *Federation) awaitDocument(ctx context.Context, doc *federation.Document) error {
+	if err := f.awaitNone(ctx, func(n *node.Node) bool { return n.Document().Version < doc.Version }); err != nil {
+		return fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
+	}
+	return nil
 }
 
 func (f *Federation) upgradeDefault(ctx context.Context) error {
@@ -71,8 +119,12 @@ func (f *Federation) applyConstitution(ctx context.Context, rules *constitution.
 	for {
 		was := f.Nodes[0].Document()
 		next, err := operate.WithConstitution(was, rules)
-		if err != nil || next == nil {
+		if err != nil {
 			return changed, err
+		}
+		if next == nil {
+			// The last run may have stopped before every region had adopted it.
+			return changed, f.awaitDocument(ctx, was)
 		}
 
 		hasNextVersion := func(n *node.Node) bool { return n.Document().Version >= next.Version }
@@ -80,11 +132,8 @@ func (f *Federation) applyConstitution(ctx context.Context, rules *constitution.
 			return changed, err
 		}
 
-		isBehind := func(n *node.Node) bool { return !hasNextVersion(n) }
-		for slices.ContainsFunc(f.Nodes, isBehind) {
-			if err := periodic.Sleep(ctx, adoptionPoll); err != nil {
-				return changed, fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
-			}
+		if err := f.awaitDocument(ctx, next); err != nil {
+			return changed, err
 		}
 		changed = true
 	}
@@ -111,7 +160,8 @@ func (f *Federation) addExampleFinder(rules constitution.Constitution) (*constit
 
 func (f *Federation) approveByQuorum(ctx context.Context, was, next *federation.Document) (err error) {
 	for _, region := range was.Regions[:federation.DecisionQuorum(len(was.Regions))] {
-		operator := &operate.Operator{Client: f.clients[region.Name], IsOneProgram: true}
+		// Only a version 2 policy reads Upgraded, and [Federation.awaitVersion2] has then checked these regions.
+		operator := &operate.Operator{Client: f.clients[region.Name], Upgraded: slices.Collect(maps.Keys(f.voters))}
 		if operator.Key, err = f.operatorKey(region.Name); err != nil {
 			return err
 		}

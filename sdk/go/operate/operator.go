@@ -25,8 +25,8 @@ type Operator struct {
 	// With 0, the region votes for a readmission only if that keeps every entry that the region has voted for.
 	DropsUpTo int64
 
-	// IsOneProgram says that one process runs all regions, so nobody needs to wait for them to report their versions.
-	IsOneProgram bool
+	// Upgraded lists the regions in which the caller has seen [Version2State] active. They need not report a version.
+	Upgraded []string
 
 	// A region may require multiple operators to change its federation document or voters, or to erase attachments.
 	// Signed holds the signatures from another operator's [MissingSignaturesError], and Cosigners lists additional keys

@@ -11,11 +11,12 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-const (
-	version2State = 5 // the first state version that accepts a policy with version: 2
+// Version2State is the first state version that accepts a policy with version: 2.
+const Version2State = 5
 
-	// A node that has just started has not heard from the other regions yet. Each reports every 30 s, but its first
-	// report may be due before it has a leader or knows its version.
+const (
+	// A node that has just started has not heard from the other regions yet. Up to 25 regions report every 30 s,
+	// but a first report may be due before its region has a leader or knows its version.
 	reportsTimeout = 65 * time.Second
 	reportsPoll    = 250 * time.Millisecond
 )
@@ -32,10 +33,10 @@ func (o *Operator) CheckVersion2(ctx context.Context) error {
 		var older, silent []string
 		for _, name := range slices.Sorted(maps.Keys(status.StateVersion.Regions)) {
 			switch version := status.StateVersion.Regions[name]; {
-			case o.IsOneProgram:
+			case slices.Contains(o.Upgraded, name):
 			case version == 0:
 				silent = append(silent, "region "+name)
-			case version < version2State:
+			case version < Version2State:
 				older = append(older, "region "+name)
 			}
 		}
@@ -44,7 +45,7 @@ func (o *Operator) CheckVersion2(ctx context.Context) error {
 		switch {
 		case len(older) > 0:
 			return fmt.Errorf("%s: upgrade every voter of %s", refusal, strings.Join(older, " and "))
-		case len(silent) == 0 && status.StateVersion.Active < version2State:
+		case len(silent) == 0 && status.StateVersion.Active < Version2State:
 			return fmt.Errorf("%s: region %s activates it about a minute after all its voters are upgraded; "+
 				"see `bizra status`", refusal, status.Region)
 		case len(silent) == 0:

@@ -42,12 +42,12 @@ func TestCheckVersion2_WaitsForReports(t *testing.T) {
 	wantError(t, operatorWithVersions(t, 5, 4).CheckVersion2(t.Context()), "upgrade every voter of region b")
 }
 
-func TestCheckVersion2_NeedsNoReportsInOneProgram(t *testing.T) {
-	current := operatorWithVersions(t, 5, 4)
-	current.IsOneProgram = true
-	check.NoError(t, current.CheckVersion2(t.Context()))
+func TestCheckVersion2_SkipsOnlyUpgradedRegions(t *testing.T) {
+	operator := operatorWithVersions(t, 5, 0)
+	operator.Upgraded = []string{"b"}
+	check.NoError(t, operator.CheckVersion2(t.Context()))
 
-	upgraded := operatorWithVersions(t, 4, 5)
-	upgraded.IsOneProgram = true
-	wantError(t, upgraded.CheckVersion2(t.Context()), "region a activates it")
+	operator = operatorWithVersions(t, 5, 4)
+	operator.Upgraded = []string{"a", "c"}
+	wantError(t, operator.CheckVersion2(t.Context()), "upgrade every voter of region b")
 }
