@@ -38,7 +38,7 @@ func (f *Federation) updateConstitution(ctx context.Context) error {
 	}
 
 	if rules.Version2 {
-		if err := f.awaitVersion2(ctx); err != nil {
+		if err := f.awaitVersion2(ctx, f.Nodes[0].Document()); err != nil {
 			return err
 		}
 	}
@@ -47,44 +47,63 @@ func (f *Federation) updateConstitution(ctx context.Context) error {
 	return err
 }
 
-// awaitVersion2 waits until every node accepts a policy with version: 2. In a directory from 0.1.0, each region must
-// first activate a newer state version. One that has not would go on allowing calls under the old policy.
-func (f *Federation) awaitVersion2(ctx context.Context) error {
-	isOlder := func(n *node.Node) bool {
-		status, err := n.Status()
-		return err != nil || status.StateVersion.Active < operate.Version2State
+// awaitVersion2 waits until every region accepts a policy with version: 2. In a directory from 0.1.0, each must first
+// activate a newer state version. One that has not would go on allowing calls under the old policy.
+func (f *Federation) awaitVersion2(ctx context.Context, doc *federation.Document) error {
+	hasOlderNode := func(voters []*node.Node) bool {
+		return slices.ContainsFunc(voters, func(n *node.Node) bool {
+			status, err := n.Status()
+			return err != nil || status.StateVersion.Active < operate.Version2State
+		})
 	}
-	if !slices.ContainsFunc(f.Nodes, isOlder) {
+	if f.findRegion(doc, hasOlderNode) == "" {
 		return nil
 	}
 
-	f.Log.Warn("waiting a minute or two for the regions to upgrade their state, which this policy needs")
+	// By default, `bizra dev` shows only errors.
+	f.Log.Error("this policy needs a newer state version: waiting a minute or two for the regions to activate it")
 	ctx, cancel := context.WithTimeout(ctx, upgradeTimeout)
 	defer cancel()
 
-	if err := f.awaitNone(ctx, isOlder); err != nil {
-		return fmt.Errorf("a policy with version: 2 needs state version %d in every region: "+
-			"run `bizra dev` without --constitution, and see `bizra status`: %w", operate.Version2State, err)
+	if err := f.awaitRegions(ctx, doc, hasOlderNode); err != nil {
+		return fmt.Errorf("activate state version %d (run `bizra dev` without --constitution, and see "+
+			"`bizra status`): %w", operate.Version2State, err)
 	}
 	return nil
 }
 
-// awaitNone waits until no node is behind.
-func (f *Federation) awaitNone(ctx context.Context, isBehind func(*node.Node) bool) error {
-	for slices.ContainsFunc(f.Nodes, isBehind) {
+// awaitDocument waits until each region has adopted a federation document, or a later one. One voter is enough, because
+// a removed voter adopts nothing.
+func (f *Federation) awaitDocument(ctx context.Context, doc *federation.Document) error {
+	hasAdopted := func(n *node.Node) bool { return n.Document().Version >= doc.Version }
+	isBehind := func(voters []*node.Node) bool { return !slices.ContainsFunc(voters, hasAdopted) }
+	if err := f.awaitRegions(ctx, doc, isBehind); err != nil {
+		return fmt.Errorf("adopt the constitution: %w", err)
+	}
+	return nil
+}
+
+// awaitRegions waits until none of a document's regions is behind.
+func (f *Federation) awaitRegions(
+	ctx context.Context, doc *federation.Document, isBehind func(voters []*node.Node) bool,
+) error {
+	for name := f.findRegion(doc, isBehind); name != ""; name = f.findRegion(doc, isBehind) {
 		if err := periodic.Sleep(ctx, adoptionPoll); err != nil {
-			return err
+			return fmt.Errorf("wait for region %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// awaitDocument waits until all nodes have a version of the federation document, or a later one.
-func (f *Federation) awaitDocument(ctx context.Context, doc *federation.Document) error {
-	if err := f.awaitNone(ctx, func(n *node.Node) bool { return n.Document().Version < doc.Version }); err != nil {
-		return fmt.Errorf("wait for the regions to adopt the constitution: %w", err)
+// findRegion returns the first of a document's regions that runs here and whose voters match, or "". A region that was
+// removed from the document still runs here.
+func (f *Federation) findRegion(doc *federation.Document, matches func(voters []*node.Node) bool) string {
+	for _, name := range doc.RegionNames() {
+		if voters := f.voters[name]; len(voters) > 0 && matches(voters) {
+			return name
+		}
 	}
-	return nil
+	return ""
 }
 
 func (f *Federation) upgradeDefault(ctx context.Context) error {
@@ -132,8 +151,10 @@ func (f *Federation) applyConstitution(ctx context.Context, rules *constitution.
 			return changed, err
 		}
 
-		if err := f.awaitDocument(ctx, next); err != nil {
-			return changed, err
+		isBehind := func(n *node.Node) bool { return !hasNextVersion(n) }
+		hasNodeBehind := func(voters []*node.Node) bool { return slices.ContainsFunc(voters, isBehind) }
+		if err := f.awaitRegions(ctx, next, hasNodeBehind); err != nil {
+			return changed, fmt.Errorf("adopt the constitution: %w", err)
 		}
 		changed = true
 	}

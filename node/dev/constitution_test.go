@@ -1,6 +1,7 @@
 package dev
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -58,6 +60,25 @@ func TestStart_UpgradesOnlyFirstDefault(t *testing.T) {
 			check.Equal(t, f.Nodes[0].Document().PolicyHash(), want[name])
 		})
 	}
+}
+
+func TestAwaitDocument_WaitsOnlyForListedRegions(t *testing.T) {
+	check.E2E(t)
+	cfg := Config{Dir: t.TempDir(), HTTP: loopback + ":0", Log: slog.New(slog.DiscardHandler)}
+	cfg.Document = check.Must(Open(cfg.Dir, 1, 1))
+	f := check.Must(Start(t.Context(), cfg))
+	t.Cleanup(func() { check.NoError(t, f.Close()) })
+
+	// With this context, any wait fails.
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	check.NoError(t, f.awaitDocument(ended, cfg.Document), f.awaitVersion2(ended, cfg.Document))
+
+	next := &federation.Document{Version: cfg.Document.Version + 1, Regions: cfg.Document.Regions}
+	check.ErrorIs(t, f.awaitDocument(ended, next), context.Canceled)
+
+	next.Regions = []federation.Region{{Name: "elsewhere"}}
+	check.NoError(t, f.awaitDocument(ended, next))
 }
 
 func TestAddExampleFinder_LeavesFullListUnchanged(t *testing.T) {
