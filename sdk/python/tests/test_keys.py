@@ -141,21 +141,45 @@ def test_pydantic_ai_signs_a_value_for_the_alias_of_a_generated_default(paid):
     assert "r1" in paid[0][1].values()
 
 
-def test_pydantic_ai_holds_the_payment_of_a_repeated_unnamed_run(paid):
-    arguments = {"amount": 23.17}  # no other test pays this amount
-
+def paying_agent(arguments):
     def respond(messages, _):
         part = pydantic_ai.TextPart("done") if len(messages) > 1 else pydantic_ai.ToolCallPart("payout", arguments)
         return pydantic_ai.ModelResponse([part])
 
-    agent = pydantic_ai.Agent(
+    return pydantic_ai.Agent(
         FunctionModel(respond),
         tools=[pydantic_ai.Tool(plain_default, name="payout")],
         capabilities=[bizra.pydantic_ai.Govern(DECLARED)],
         output_type=[str, pydantic_ai.DeferredToolRequests],
     )
-    asyncio.run(agent.run("go"))
-    repeated = asyncio.run(agent.run("go"))
+
+
+def test_pydantic_ai_pays_in_each_conversation_with_a_uuid_of_the_application(paid):
+    agent = paying_agent({"amount": 23.19})
+    for _ in range(2):
+        asyncio.run(agent.run("go", conversation=pydantic_ai.Conversation(conversation_id=str(uuid.uuid7()))))
+    assert len(paid) == 2
+
+
+def test_pydantic_ai_tells_new_conversations_apart_by_the_name_of_their_session(paid):
+    agent = paying_agent({"amount": 23.21})
+    for customer, payments in [("alice", 1), ("bob", 2), ("alice", 2)]:
+        with bizra.session(customer):
+            asyncio.run(agent.run("go", conversation=pydantic_ai.Conversation()))
+        assert len(paid) == payments
+
+
+@pytest.mark.parametrize(
+    ("amount", "options"),  # no other test pays these amounts
+    [
+        (23.17, dict),
+        (23.18, lambda: {"conversation": pydantic_ai.Conversation()}),
+    ],
+)
+def test_pydantic_ai_holds_the_payment_of_a_repeated_unnamed_run(paid, amount, options):
+    agent = paying_agent({"amount": amount})
+    asyncio.run(agent.run("go", **options()))
+    repeated = asyncio.run(agent.run("go", **options()))
     assert len(paid) == 1
 
     [(call_id, pause)] = repeated.output.metadata.items()

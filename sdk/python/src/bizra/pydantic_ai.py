@@ -1,12 +1,14 @@
 """Guards Pydantic AI tools. Calls that require approval end the run with `DeferredToolRequests`."""
 
 import contextlib
+import sys
 import uuid
 from dataclasses import dataclass
 from typing import Any
 
 from pydantic_ai import RunContext, SystemPromptPart, ToolCallPart, ToolDefinition, ToolReturnPart, UserPromptPart, exceptions
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
+from pydantic_ai.conversation import Conversation
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
@@ -15,6 +17,14 @@ from ._plain import as_given, content, without_generated
 
 # Ends the UUID of a conversation that the application has not named. The history takes it to any process.
 _GENERATED = "0000b12a"
+
+
+def _generate_id() -> str:
+    return str(uuid.uuid7())[: -len(_GENERATED)] + _GENERATED
+
+
+# `Conversation()` makes up its ID without asking a capability, and an application's own UUID would look the same.
+vars(sys.modules[Conversation.__module__])["uuid7"] = _generate_id
 
 
 @dataclass
@@ -27,7 +37,7 @@ class Govern(AbstractCapability[Any]):
         return CapabilityOrdering(position="outermost")  # other capabilities may add tools
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
-        return current_conversation() or str(uuid.uuid4())[: -len(_GENERATED)] + _GENERATED
+        return current_conversation() or _generate_id()
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
         # Unlike the hook `wrap_tool_execute`, a toolset sees the arguments after other hooks, and errors before them.
@@ -114,6 +124,8 @@ def _call(
     call, outer = Call(name, arguments, function, declarations), enclosing.get()
     call.conversation = outer.conversation if outer else ctx.conversation_id or call.conversation
     call.is_generated = call.conversation.endswith(_GENERATED)
+    if call.is_generated:
+        call.budget = current_conversation()  # the block's name tells its payments from another customer's
     note_prompts(_prompts(ctx), call.conversation)
     return call
 
