@@ -124,8 +124,8 @@ def _call(
     call, outer = Call(name, arguments, function, declarations), enclosing.get()
     call.conversation = outer.conversation if outer else ctx.conversation_id or call.conversation
     call.is_generated = call.conversation.endswith(_GENERATED)
-    if call.is_generated:
-        call.budget = current_conversation()  # the block's name tells its payments from another customer's
+    if call.is_generated:  # the block's name tells its payments from another customer's
+        call.budget = outer.budget if outer else current_conversation()
     note_prompts(_prompts(ctx), call.conversation)
     return call
 
