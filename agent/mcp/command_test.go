@@ -23,10 +23,12 @@ func TestCommand_WithholdsCredentialsOfBizra(t *testing.T) {
 	t.Setenv("BIZRA_TOKEN", "token")
 	t.Setenv("BIZRA_MODELS_TOKEN", "token")
 	t.Setenv("BIZRA_PASSPHRASE", "passphrase")
+	t.Setenv("BIZRA_NODE_JOIN", "invitation")
 	t.Setenv("SHOP_TOKEN", "shop")
 
 	var output []byte
-	server := Command([]string{"sh", "-c", `echo "$BIZRA_TOKEN$BIZRA_MODELS_TOKEN,$BIZRA_PASSPHRASE,$SHOP_TOKEN"`}, io.Discard)
+	const script = `echo "$BIZRA_TOKEN$BIZRA_MODELS_TOKEN,$BIZRA_PASSPHRASE$BIZRA_NODE_JOIN,$SHOP_TOKEN"`
+	server := Command([]string{"sh", "-c", script}, io.Discard)
 	_ = server(t.Context(), func() *message { return nil }, func(line []byte) { output = append(output, line...) })
 	if strings.TrimSpace(string(output)) != ",,shop" {
 		t.Errorf("the server printed %q, want only its own token", output)
