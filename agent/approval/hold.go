@@ -276,10 +276,7 @@ func explainRejectedRequest(refusal string) string {
 // approvalInstructions returns a sentence about who can approve the call, unless that is the user, and advice for the
 // agent. name is the approval ID, or only its prefix if the region has not confirmed the request.
 func (q *Inquiry) approvalInstructions(name string, isConfirmed bool) (whoApproves, advice string) {
-	const (
-		elsewhere   = " The call is pending until %s runs %s."
-		repeatLater = "Tell the user, and retry the same call later."
-	)
+	const repeatLater = "Tell the user, and retry the same call later."
 
 	command := "`bizra approve " + name + "`"
 	if !isConfirmed {
@@ -289,10 +286,10 @@ func (q *Inquiry) approvalInstructions(name string, isConfirmed bool) (whoApprov
 	}
 
 	if team := q.att.Ruling.ApproverTeam(); team != "" {
-		return whoApproves + fmt.Sprintf(elsewhere, "an approver from team "+team, command), repeatLater
+		return whoApproves + " The call needs approval from team " + team + ", with " + command + ".", repeatLater
 	}
 	if q.gate.home.IsStandalone() {
-		return whoApproves + fmt.Sprintf(elsewhere, "an approver", command), repeatLater
+		return whoApproves + " The call is pending until an approver runs " + command + ".", repeatLater
 	}
 	if q.gate.home.IsLocal() {
 		return whoApproves + " Calls can't be approved in local mode.",
