@@ -16,7 +16,9 @@ from langchain.agents import create_agent
 from langchain_core.messages import AIMessage
 from langchain_core.tools import BaseTool, InjectedToolCallId, StructuredTool
 from pydantic import AfterValidator, AliasChoices, BaseModel, Field, SecretStr
+from pydantic_ai.conversation_store import InMemoryConversationStore
 from pydantic_ai.models.function import FunctionModel
+from realtime import REALTIME, call_in_realtime
 from workstation import federation_document, sign
 
 import bizra
@@ -141,17 +143,36 @@ def test_pydantic_ai_signs_a_value_for_the_alias_of_a_generated_default(paid):
     assert "r1" in paid[0][1].values()
 
 
-def paying_agent(arguments):
+def agent_calling(tool, arguments, declarations):
     def respond(messages, _):
-        part = pydantic_ai.TextPart("done") if len(messages) > 1 else pydantic_ai.ToolCallPart("payout", arguments)
+        part = pydantic_ai.TextPart("done") if len(messages) > 1 else pydantic_ai.ToolCallPart(tool.name, arguments)
         return pydantic_ai.ModelResponse([part])
 
     return pydantic_ai.Agent(
         FunctionModel(respond),
-        tools=[pydantic_ai.Tool(plain_default, name="payout")],
-        capabilities=[bizra.pydantic_ai.Govern(DECLARED)],
+        tools=[tool],
+        capabilities=[bizra.pydantic_ai.Govern(declarations)],
         output_type=[str, pydantic_ai.DeferredToolRequests],
     )
+
+
+def paying_agent(arguments):
+    return agent_calling(pydantic_ai.Tool(plain_default, name="payout"), arguments, DECLARED)
+
+
+def delegating_to(agent):
+    async def delegate() -> str:
+        with bizra.session("the same name for each customer"):
+            await agent.run("go")
+        return "done"
+
+    return agent_calling(pydantic_ai.Tool(delegate), {}, {"delegate": bizra.Declaration("reads")})
+
+
+async def fork():
+    store = InMemoryConversationStore()
+    await store.save(pydantic_ai.Conversation(conversation_id="template"))
+    return await store.fork("template")
 
 
 def test_pydantic_ai_pays_in_each_conversation_with_a_uuid_of_the_application(paid):
@@ -161,19 +182,13 @@ def test_pydantic_ai_pays_in_each_conversation_with_a_uuid_of_the_application(pa
     assert len(paid) == 2
 
 
-def test_pydantic_ai_tells_new_conversations_apart_by_the_name_of_their_session(paid):
-    agent = paying_agent({"amount": 23.21})
-    for customer, payments in [("alice", 1), ("bob", 2), ("alice", 2)]:
-        with bizra.session(customer):
-            asyncio.run(agent.run("go", conversation=pydantic_ai.Conversation()))
-        assert len(paid) == payments
-
-
 @pytest.mark.parametrize(
     ("amount", "options"),  # no other test pays these amounts
     [
         (23.17, dict),
         (23.18, lambda: {"conversation": pydantic_ai.Conversation()}),
+        (23.22, lambda: {"conversation": asyncio.run(fork())}),
+        (23.23, lambda: {"conversation_id": "new"}),
     ],
 )
 def test_pydantic_ai_holds_the_payment_of_a_repeated_unnamed_run(paid, amount, options):
@@ -187,6 +202,32 @@ def test_pydantic_ai_holds_the_payment_of_a_repeated_unnamed_run(paid, amount, o
     approved = pydantic_ai.DeferredToolResults(approvals={call_id: True})
     asyncio.run(agent.run(message_history=repeated.all_messages(), deferred_tool_results=approved))
     assert len({key for key, _ in paid}) == 2
+
+
+@REALTIME
+def test_pydantic_ai_holds_the_payment_of_a_reconnected_realtime_session(paid):
+    arguments = {"amount": 23.24}
+    agent = paying_agent(arguments)
+    assert call_in_realtime(agent, "payout", arguments) == "The request timed out."
+    assert "requires approval" in call_in_realtime(agent, "payout", arguments)
+    assert len(paid) == 1
+
+
+@REALTIME
+@pytest.mark.parametrize(
+    ("amount", "run"),
+    [
+        (23.21, lambda agent, _: asyncio.run(agent.run("go", conversation=pydantic_ai.Conversation()))),
+        (23.25, lambda agent, arguments: call_in_realtime(agent, "payout", arguments)),
+        (23.26, lambda agent, _: asyncio.run(delegating_to(agent).run("go", conversation=pydantic_ai.Conversation()))),
+    ],
+)
+def test_pydantic_ai_tells_generated_conversations_apart_by_the_name_of_their_session(paid, amount, run):
+    agent = paying_agent({"amount": amount})
+    for customer, payments in [("alice", 1), ("bob", 2), ("alice", 2)]:
+        with bizra.session(customer):
+            run(agent, {"amount": amount})
+        assert len(paid) == payments
 
 
 def test_langchain_signs_what_the_tools_own_schema_reads(paid):

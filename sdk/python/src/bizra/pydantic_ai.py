@@ -1,30 +1,19 @@
 """Guards Pydantic AI tools. Calls that require approval end the run with `DeferredToolRequests`."""
 
 import contextlib
-import sys
-import uuid
 from dataclasses import dataclass
 from typing import Any
 
 from pydantic_ai import RunContext, SystemPromptPart, ToolCallPart, ToolDefinition, ToolReturnPart, UserPromptPart, exceptions
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
-from pydantic_ai.conversation import Conversation
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ._call import Call, Declarations, current_conversation, enclosing, not_guarded, note_prompts
 from ._plain import as_given, content, without_generated
+from ._pydantic_ids import is_generated, mark_generated_ids
 
-# Ends the UUID of a conversation that the application has not named. The history takes it to any process.
-_GENERATED = "0000b12a"
-
-
-def _generate_id() -> str:
-    return str(uuid.uuid7())[: -len(_GENERATED)] + _GENERATED
-
-
-# `Conversation()` makes up its ID without asking a capability, and an application's own UUID would look the same.
-vars(sys.modules[Conversation.__module__])["uuid7"] = _generate_id
+mark_generated_ids()
 
 
 @dataclass
@@ -37,7 +26,7 @@ class Govern(AbstractCapability[Any]):
         return CapabilityOrdering(position="outermost")  # other capabilities may add tools
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
-        return current_conversation() or _generate_id()
+        return current_conversation() or None
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
         # Unlike the hook `wrap_tool_execute`, a toolset sees the arguments after other hooks, and errors before them.
@@ -123,7 +112,7 @@ def _call(
     # An agent that runs inside a tool has a conversation id of its own, but it works for the same conversation.
     call, outer = Call(name, arguments, function, declarations), enclosing.get()
     call.conversation = outer.conversation if outer else ctx.conversation_id or call.conversation
-    call.is_generated = call.conversation.endswith(_GENERATED)
+    call.is_generated = is_generated(call.conversation)
     if call.is_generated:  # the block's name tells its payments from another customer's
         call.budget = outer.budget if outer else current_conversation()
     note_prompts(_prompts(ctx), call.conversation)

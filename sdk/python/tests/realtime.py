@@ -1,0 +1,55 @@
+"""A realtime model of Pydantic AI that makes one tool call."""
+
+import asyncio
+import contextlib
+import json
+
+import pytest
+from pydantic_ai.realtime import RealtimeModel
+from pydantic_ai.realtime.codec import RealtimeConnection, ResponseDone, ToolCall, ToolResult
+from pydantic_ai.realtime.lifecycle import InferredLifecycle
+
+REALTIME = pytest.mark.filterwarnings("ignore:Capability `Govern` implements `before_model_request`")
+
+
+class CallingConnection(RealtimeConnection):
+    def __init__(self, call):
+        self.call, self.result, self.lifecycle = call, asyncio.Future(), InferredLifecycle()
+
+    async def send(self, content):
+        with self.lifecycle.sending(content):
+            if isinstance(content, ToolResult):
+                self.result.set_result(content.output)
+        return self.lifecycle.take_pending()
+
+    def frames(self):
+        return self.lifecycle.frames(self.events())
+
+    async def events(self):
+        yield self.call
+        await self.result
+        yield ResponseDone()
+
+
+class CallingModel(RealtimeModel):
+    model_name = system = "calling"
+
+    def __init__(self, connection):
+        super().__init__()
+        self.connection = connection
+
+    def connect(self, **_):
+        return contextlib.nullcontext(self.connection)
+
+
+def call_in_realtime(agent, tool, arguments):
+    """Calls a tool in a new realtime session, and returns what the model is told."""
+
+    async def talk():
+        connection = CallingConnection(ToolCall("call-1", tool_name=tool, args=json.dumps(arguments)))
+        async with agent.realtime(CallingModel(connection)).session() as session:
+            async for _ in session:
+                pass
+        return connection.result.result()
+
+    return asyncio.run(talk())
