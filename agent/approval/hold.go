@@ -286,7 +286,7 @@ func (q *Inquiry) approvalInstructions(name string, isConfirmed bool) (whoApprov
 	}
 
 	if team := q.att.Ruling.ApproverTeam(); team != "" {
-		return whoApproves + " The call needs approval from team " + team + ", with " + command + ".", repeatLater
+		return whoApproves + " The call is pending until team " + team + " approves it with " + command + ".", repeatLater
 	}
 	if q.gate.home.IsStandalone() {
 		return whoApproves + " The call is pending until an approver runs " + command + ".", repeatLater

@@ -425,7 +425,7 @@ func TestPromptApproval_IsNotEnoughForNamedApproverOrDenyingLimit(t *testing.T) 
 	registerAttended(t, home, region.node, governtest.Bot)
 
 	wantHeld(t, home, promptable(governtest.NewCall(t, "a", `{}`)), "Ask the user")
-	wantHeld(t, home, promptable(governtest.NewCall(t, "b", `{}`)), "team finance")
+	wantHeld(t, home, promptable(governtest.NewCall(t, "b", `{}`)), "until team finance approves it")
 	wantHeld(t, home, promptable(governtest.NewCall(t, "c", `{}`)), "Ask the user")
 	governtest.WantVerdict(t, home, "under a limit that asks", promptable(governtest.NewCall(t, "d", `{}`)), effect.Ask)
 
