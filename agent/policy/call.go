@@ -59,6 +59,10 @@ type Call struct {
 	// User is the end user that a model request names. The member "user" of Context replaces it; see [Call.Owner].
 	User string
 
+	// Payer is the end user that a framework names. It only tells equal payments apart, and binds no approval, because
+	// a resumed run need not name the user again.
+	Payer string
+
 	// Scope keeps the approvals of a call without a conversation or a user to one block or run.
 	Scope string
 

@@ -29,6 +29,9 @@ type payer struct {
 	User         string `json:"user,omitempty"`
 	Generated    string `json:"generated,omitempty"` // the conversation that a framework has made up
 	Step         string `json:"step,omitempty"`      // only with Generated, because otherwise the keys differ
+
+	// FrameworkUser is from [policy.Call.Payer]. It is not compared with User, which may be another name of one person.
+	FrameworkUser string `json:"framework_user,omitempty"`
 }
 
 // keyedConversation returns the conversation that the payer's idempotency keys cover, or "".
@@ -38,7 +41,8 @@ func (p payer) keyedConversation() string { return cmp.Or(p.Generated, p.Convers
 func (p payer) differsFrom(other payer) bool {
 	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
 	isOtherStep := p.Conversation != "" && p.Conversation == other.Conversation && p.Step != other.Step
-	return isOtherStep || differ(p.Conversation, other.Conversation) || differ(p.User, other.User)
+	isOtherUser := differ(p.User, other.User) || differ(p.FrameworkUser, other.FrameworkUser)
+	return isOtherStep || isOtherUser || differ(p.Conversation, other.Conversation)
 }
 
 func (r *Recorder) payerOf(call *policy.Call) (p payer) {
@@ -58,6 +62,9 @@ func (r *Recorder) payerOf(call *policy.Call) (p payer) {
 	}
 	if owner.User != "" {
 		p.User = r.home.KeyedDigest("payer", owner.User)[:digits]
+	}
+	if call.Payer != "" {
+		p.FrameworkUser = r.home.KeyedDigest("payer", call.Payer)[:digits]
 	}
 	return p
 }
@@ -83,7 +90,7 @@ type paymentLists struct{ all, own, anonymous string }
 
 func (r *Recorder) paymentListsOf(call *policy.Call) paymentLists {
 	all := r.home.KeyedDigest("payment", call.ContentDigest(r.home.AgentID(call.Agent)))
-	keyOf := func(p payer) string { return all + " " + p.Conversation + " " + p.User }
+	keyOf := func(p payer) string { return all + " " + p.Conversation + " " + p.User + p.FrameworkUser }
 	return paymentLists{all: all, own: keyOf(r.payerOf(call)), anonymous: keyOf(payer{})}
 }
 

@@ -42,12 +42,12 @@ class CallingModel(RealtimeModel):
         return contextlib.nullcontext(self.connection)
 
 
-def call_in_realtime(agent, tool, arguments):
+def call_in_realtime(agent, tool, arguments, **options):
     """Calls a tool in a new realtime session, and returns what the model is told."""
 
     async def talk():
         connection = CallingConnection(ToolCall("call-1", tool_name=tool, args=json.dumps(arguments)))
-        async with agent.realtime(CallingModel(connection)).session() as session:
+        async with agent.realtime(CallingModel(connection), **options).session() as session:
             async for _ in session:
                 pass
         return connection.result.result()

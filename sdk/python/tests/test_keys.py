@@ -16,6 +16,7 @@ from langchain.agents import create_agent
 from langchain_core.messages import AIMessage
 from langchain_core.tools import BaseTool, InjectedToolCallId, StructuredTool
 from pydantic import AfterValidator, AliasChoices, BaseModel, Field, SecretStr
+from pydantic_ai.capabilities import HandleDeferredToolCalls
 from pydantic_ai.conversation_store import InMemoryConversationStore
 from pydantic_ai.models.function import FunctionModel
 from realtime import REALTIME, call_in_realtime
@@ -228,6 +229,63 @@ def test_pydantic_ai_tells_generated_conversations_apart_by_the_name_of_their_se
         with bizra.session(customer):
             run(agent, {"amount": amount})
         assert len(paid) == payments
+
+
+@REALTIME
+@pytest.mark.parametrize(
+    ("amount", "run"),
+    [
+        (23.27, lambda agent, _, user: asyncio.run(agent.run("go", user_id=user))),
+        (23.28, lambda agent, arguments, user: call_in_realtime(agent, "payout", arguments, user_id=user)),
+        (23.29, lambda agent, _, user: asyncio.run(delegating_to(agent).run("go", user_id=user))),
+    ],
+)
+def test_pydantic_ai_tells_generated_conversations_apart_by_their_user(paid, amount, run):
+    agent = paying_agent({"amount": amount})
+    for user, payments in [("alice", 1), ("bob", 2), ("alice", 2), (None, 2)]:
+        run(agent, {"amount": amount}, user)
+        assert len(paid) == payments
+
+
+def test_pydantic_ai_resumes_an_approved_repeat_without_its_user(paid):
+    agent = paying_agent({"amount": 23.31})
+    asyncio.run(agent.run("go", user_id="bob"))
+    asyncio.run(agent.run("go", user_id="alice"))
+    repeated = asyncio.run(agent.run("go", user_id="alice"))
+
+    [(call_id, pause)] = repeated.output.metadata.items()
+    sign(pause["approval"])
+    approved = pydantic_ai.DeferredToolResults(approvals={call_id: True})
+    asyncio.run(agent.run(message_history=repeated.all_messages(), deferred_tool_results=approved))
+    assert len(paid) == 3
+
+
+@REALTIME
+@pytest.mark.parametrize("requires_approval", [False, True])
+@pytest.mark.parametrize(("is_approved", "payments"), [(True, 1), (False, 0)])
+def test_pydantic_ai_realtime_handler_decides_a_signed_call(paid, requires_approval, is_approved, payments):
+    def decide(_, requests):
+        [(call_id, pause)] = requests.metadata.items()
+        sign(pause["approval"])
+        return pydantic_ai.DeferredToolResults(approvals={call_id: is_approved})
+
+    arguments, name = {"amount": 923.32}, uuid.uuid4().hex
+    tool = pydantic_ai.Tool(plain_default, name="payout", requires_approval=requires_approval)
+    agent = agent_calling(tool, arguments, DECLARED)
+    call_in_realtime(agent, "payout", arguments, conversation_id=name, capabilities=[HandleDeferredToolCalls(decide)])
+    assert len(paid) == payments
+
+    if not is_approved:
+        assert "requires approval" in call_in_realtime(paying_agent(arguments), "payout", arguments, conversation_id=name)
+        assert not paid
+
+
+def test_pydantic_ai_marks_no_id_but_that_of_a_conversation(paid):
+    agent = paying_agent({"amount": 23.34})
+    for _ in range(2):
+        run_id = asyncio.run(pydantic_ai.Agent("test").run("go")).run_id
+        asyncio.run(agent.run("go", conversation_id=run_id))
+    assert len(paid) == 2
 
 
 def test_langchain_signs_what_the_tools_own_schema_reads(paid):

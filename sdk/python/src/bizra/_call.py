@@ -227,6 +227,7 @@ class Call:
         block = current_block()
         self.conversation, self.scope, self.budget = block.conversation, block.scope, ""
         self.is_generated = False  # a framework has made up the conversation
+        self.payer = ""  # the end user that a framework knows
         self.context, self.step = block.context, block.step
         self.written: object = None  # the arguments before the framework validated them
         self.allowed: RunningCall | None = None
@@ -352,6 +353,8 @@ class Call:
             more["scope"] = self.scope
         if self.budget:
             more["budget"] = self.budget
+        if self.payer:
+            more["payer"] = self.payer
         if self.step:
             more["step"] = self.step
         if self.context:

@@ -1,11 +1,14 @@
 """Guards Pydantic AI tools. Calls that require approval end the run with `DeferredToolRequests`."""
 
 import contextlib
+from collections.abc import Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from pydantic_ai import RunContext, SystemPromptPart, ToolCallPart, ToolDefinition, ToolReturnPart, UserPromptPart, exceptions
-from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
+from pydantic_ai import AgentRunResult, RunContext, ToolDefinition, exceptions
+from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering, WrapRunHandler
+from pydantic_ai.messages import ModelMessage, SystemPromptPart, ToolCallPart, ToolReturnPart, UserPromptPart
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
@@ -13,7 +16,13 @@ from ._call import Call, Declarations, current_conversation, enclosing, not_guar
 from ._plain import as_given, content, without_generated
 from ._pydantic_ids import is_generated, mark_generated_ids
 
+if TYPE_CHECKING:
+    from pydantic_ai.realtime import RealtimeSession
+
 mark_generated_ids()
+
+# The calls of a realtime session that its handler may have rejected, with the model's call IDs.
+_rejectable: ContextVar[list[tuple[RealtimeSession, str | None, Call]]] = ContextVar("bizra.rejectable")
 
 
 @dataclass
@@ -38,11 +47,23 @@ class Govern(AbstractCapability[Any]):
             not_guarded(name)
 
         # The framework tells no hook of a rejection, but the model is about to read it.
-        for part in request_context.messages[-1].parts:
-            is_rejection = isinstance(part, ToolReturnPart) and part.outcome == "denied"
-            if is_rejection and (rejected := _as_written(ctx, getattr(part, "tool_call_id", ""), self.declarations)):
+        for rejection in _rejections(request_context.messages[-1:]):
+            if rejected := _as_written(ctx, rejection.tool_call_id, self.declarations):
                 await rejected.awithdraw()
         return request_context
+
+    async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
+        """Withdraws the rejected calls of a realtime session, which makes no model requests."""
+        if not ctx.realtime:
+            return await handler()
+
+        with _rejectable.set([]):
+            try:
+                return await handler()
+            finally:
+                for session, call_id, call in _rejectable.get():
+                    if any(rejection.tool_call_id == call_id for rejection in _rejections(session.new_messages())):
+                        await call.awithdraw()
 
     async def after_tool_validate(
         self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition, args: dict[str, Any]
@@ -55,6 +76,7 @@ class Govern(AbstractCapability[Any]):
 
         checked = _call(ctx, call.tool_call_id, call.tool_name, tool, args, self.declarations)
         await checked.acheck()
+        _note_rejectable(ctx, call.tool_call_id, checked)
         if always_asks and (pause := checked.pause(resumed=False)):
             raise exceptions.ApprovalRequired(pause)
         return args
@@ -72,17 +94,23 @@ class _Toolset(WrapperToolset[Any]):
         elif original and ctx.tool_call_approved:
             await original.awithdraw()  # the application has edited the arguments
 
-        if not ctx.tool_call_approved and _was_rejected(name, ctx):
+        if not ctx.tool_call_approved and any(rejection.tool_name == name for rejection in _rejections(ctx.messages)):
             await call.awithdraw()  # if a hook changes the arguments, the rejection itself has missed this approval
 
         denial = await call.abegin()
         if pause := call.pause(resumed=ctx.tool_call_approved):
+            _note_rejectable(ctx, ctx.tool_call_id, call)
             raise exceptions.ApprovalRequired(pause)
         if denial:
             raise exceptions.ToolFailed(denial.reason)
         with call.running_in_adapter():
             call.output = await super().call_tool(name, tool_args, ctx, tool)
         return call.output
+
+
+def _note_rejectable(ctx: RunContext[Any], call_id: str | None, call: Call) -> None:
+    if ctx.realtime_session:
+        _rejectable.get().append((ctx.realtime_session, call_id, call))
 
 
 def _tool(ctx: RunContext[Any], name: str) -> ToolsetTool[Any] | None:
@@ -115,6 +143,7 @@ def _call(
     call.is_generated = is_generated(call.conversation)
     if call.is_generated:  # the block's name tells its payments from another customer's
         call.budget = outer.budget if outer else current_conversation()
+    call.payer = outer.payer if outer else str(ctx.user_id or "")
     note_prompts(_prompts(ctx), call.conversation)
     return call
 
@@ -147,6 +176,6 @@ def _prompts(ctx: RunContext[Any]) -> list[object]:
     return contents
 
 
-def _was_rejected(tool: str, ctx: RunContext[Any]) -> bool:
-    results = (part for message in ctx.messages for part in message.parts if isinstance(part, ToolReturnPart))
-    return any(result.tool_name == tool and result.outcome == "denied" for result in results)
+def _rejections(messages: Sequence[ModelMessage]) -> list[ToolReturnPart]:
+    results = (part for message in messages for part in message.parts if isinstance(part, ToolReturnPart))
+    return [result for result in results if result.outcome == "denied"]
