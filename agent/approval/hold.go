@@ -286,7 +286,8 @@ func (q *Inquiry) approvalInstructions(name string, isConfirmed bool) (whoApprov
 	}
 
 	if team := q.att.Ruling.ApproverTeam(); team != "" {
-		return whoApproves + " The call is pending until team " + team + " approves it with " + command + ".", repeatLater
+		whoApproves += " The call is pending until team " + team + " approves it with " + command + "."
+		return whoApproves, repeatLater
 	}
 	if q.gate.home.IsStandalone() {
 		return whoApproves + " The call is pending until an approver runs " + command + ".", repeatLater
