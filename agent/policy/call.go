@@ -59,9 +59,9 @@ type Call struct {
 	// User is the end user that a model request names. The member "user" of Context replaces it; see [Call.Owner].
 	User string
 
-	// Payer is the end user that a framework names. It only tells equal payments apart, and binds no approval, because
-	// a resumed run need not name the user again.
-	Payer string
+	// FrameworkUser is the end user that an agent framework names. It only tells equal payments apart. Approvals do not
+	// cover it, because the framework forgets it when a run is resumed.
+	FrameworkUser string
 
 	// Scope keeps the approvals of a call without a conversation or a user to one block or run.
 	Scope string

@@ -30,7 +30,7 @@ type payer struct {
 	Generated    string `json:"generated,omitempty"` // the conversation that a framework has made up
 	Step         string `json:"step,omitempty"`      // only with Generated, because otherwise the keys differ
 
-	// FrameworkUser is from [policy.Call.Payer]. It is not compared with User, which may be another name of one person.
+	// FrameworkUser is not compared with User, which may be another name for the same person.
 	FrameworkUser string `json:"framework_user,omitempty"`
 }
 
@@ -63,8 +63,8 @@ func (r *Recorder) payerOf(call *policy.Call) (p payer) {
 	if owner.User != "" {
 		p.User = r.home.KeyedDigest("payer", owner.User)[:digits]
 	}
-	if call.Payer != "" {
-		p.FrameworkUser = r.home.KeyedDigest("payer", call.Payer)[:digits]
+	if call.FrameworkUser != "" {
+		p.FrameworkUser = r.home.KeyedDigest("payer", call.FrameworkUser)[:digits]
 	}
 	return p
 }

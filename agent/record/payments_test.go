@@ -61,13 +61,13 @@ func TestFindRepeat_UnlessOwnersDiffer(t *testing.T) {
 }
 
 func TestFindRepeat_InAnotherGeneratedConversation(t *testing.T) {
-	type run struct{ id, name, step, user, payer string }
+	type run struct{ id, name, step, user, frameworkUser string }
 	newPaymentIn := func(in run) *policy.Call {
 		call := newPayment(t, payer{conversation: in.id, user: in.user})
 		call.IsGenerated = true
 		call.Budget = in.name
 		call.Step = in.step
-		call.Payer = in.payer
+		call.FrameworkUser = in.frameworkUser
 		return call
 	}
 
@@ -81,9 +81,9 @@ func TestFindRepeat_InAnotherGeneratedConversation(t *testing.T) {
 		"resumed without its name":    {run{id: "a", name: "x"}, run{id: "b"}, true},
 		"another step":                {run{id: "a", name: "x"}, run{id: "b", name: "x", step: "2"}, false},
 		"two users":                   {run{id: "a", user: "ada"}, run{id: "b", user: "bob"}, false},
-		"two payers":                  {run{id: "a", payer: "ada"}, run{id: "b", payer: "bob"}, false},
-		"one payer":                   {run{id: "a", payer: "ada"}, run{id: "b", payer: "ada"}, true},
-		"a user and a payer":          {run{id: "a", user: "ada"}, run{id: "b", payer: "17"}, true},
+		"two framework users":         {run{id: "a", frameworkUser: "ada"}, run{id: "b", frameworkUser: "bob"}, false},
+		"one framework user":          {run{id: "a", frameworkUser: "ada"}, run{id: "b", frameworkUser: "ada"}, true},
+		"users of two kinds":          {run{id: "a", user: "ada"}, run{id: "b", frameworkUser: "17"}, true},
 		"one run, whose key compares": {run{id: "a"}, run{id: "a"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -137,8 +137,8 @@ func (r *request) decodeField(name string, value json.RawMessage) (err error) {
 		r.call.Conversation, err = parseString(value, textBytesMax)
 	case "generated":
 		err = json.Unmarshal(value, &r.call.IsGenerated)
-	case "payer":
-		r.call.Payer, err = parseString(value, textBytesMax)
+	case "framework_user":
+		r.call.FrameworkUser, err = parseString(value, textBytesMax)
 	case "scope":
 		r.call.Scope, err = parseString(value, textBytesMax)
 	case "cli":

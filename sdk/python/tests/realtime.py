@@ -14,12 +14,14 @@ REALTIME = pytest.mark.filterwarnings("ignore:Capability `Govern` implements `be
 
 class CallingConnection(RealtimeConnection):
     def __init__(self, call):
-        self.call, self.result, self.lifecycle = call, asyncio.Future(), InferredLifecycle()
+        self.call, self.lifecycle = call, InferredLifecycle()
+        self.result, self.answered = None, asyncio.Event()
 
     async def send(self, content):
         with self.lifecycle.sending(content):
             if isinstance(content, ToolResult):
-                self.result.set_result(content.output)
+                self.result = content.output
+                self.answered.set()
         return self.lifecycle.take_pending()
 
     def frames(self):
@@ -27,7 +29,7 @@ class CallingConnection(RealtimeConnection):
 
     async def events(self):
         yield self.call
-        await self.result
+        await self.answered.wait()
         yield ResponseDone()
 
 
@@ -43,13 +45,13 @@ class CallingModel(RealtimeModel):
 
 
 def call_in_realtime(agent, tool, arguments, **options):
-    """Calls a tool in a new realtime session, and returns what the model is told."""
+    """Calls a tool in a new realtime session, and returns what the model is told, or None."""
 
     async def talk():
         connection = CallingConnection(ToolCall("call-1", tool_name=tool, args=json.dumps(arguments)))
         async with agent.realtime(CallingModel(connection), **options).session() as session:
             async for _ in session:
                 pass
-        return connection.result.result()
+        return connection.result
 
     return asyncio.run(talk())

@@ -1,6 +1,7 @@
 """One payment has one idempotency key, however the model spells its arguments."""
 
 import asyncio
+import contextlib
 import dataclasses
 import json
 import uuid
@@ -161,11 +162,23 @@ def paying_agent(arguments):
     return agent_calling(pydantic_ai.Tool(plain_default, name="payout"), arguments, DECLARED)
 
 
-def delegating_to(agent):
+def delegating_to(agent, **options):
     async def delegate() -> str:
         with bizra.session("the same name for each customer"):
-            await agent.run("go")
+            await agent.run("go", **options)
         return "done"
+
+    return agent_calling(pydantic_ai.Tool(delegate), {}, {"delegate": bizra.Declaration("reads")})
+
+
+def paying_through_decorator(arguments):
+    @bizra.tool("pays")
+    def payout(amount: float) -> None:
+        PAID.append(amount)
+
+    def delegate() -> None:
+        with contextlib.suppress(bizra.ApprovalRequired):
+            payout(**arguments)
 
     return agent_calling(pydantic_ai.Tool(delegate), {}, {"delegate": bizra.Declaration("reads")})
 
@@ -238,6 +251,8 @@ def test_pydantic_ai_tells_generated_conversations_apart_by_the_name_of_their_se
         (23.27, lambda agent, _, user: asyncio.run(agent.run("go", user_id=user))),
         (23.28, lambda agent, arguments, user: call_in_realtime(agent, "payout", arguments, user_id=user)),
         (23.29, lambda agent, _, user: asyncio.run(delegating_to(agent).run("go", user_id=user))),
+        (23.35, lambda agent, _, user: asyncio.run(delegating_to(agent, user_id=user).run("go"))),
+        (23.36, lambda _, arguments, user: asyncio.run(paying_through_decorator(arguments).run("go", user_id=user))),
     ],
 )
 def test_pydantic_ai_tells_generated_conversations_apart_by_their_user(paid, amount, run):
@@ -278,6 +293,22 @@ def test_pydantic_ai_realtime_handler_decides_a_signed_call(paid, requires_appro
     if not is_approved:
         assert "requires approval" in call_in_realtime(paying_agent(arguments), "payout", arguments, conversation_id=name)
         assert not paid
+
+
+@REALTIME
+def test_pydantic_ai_revokes_the_approval_if_a_realtime_session_hangs_up_first(paid):
+    async def hang_up(ctx, requests):
+        [(call_id, pause)] = requests.metadata.items()
+        sign(pause["approval"])
+        await ctx.realtime_session.close()
+        return pydantic_ai.DeferredToolResults(approvals={call_id: False})
+
+    arguments, name = {"amount": 923.37}, uuid.uuid4().hex
+    agent = paying_agent(arguments)
+    handler = HandleDeferredToolCalls(hang_up)
+    assert call_in_realtime(agent, "payout", arguments, conversation_id=name, capabilities=[handler]) is None
+    assert "requires approval" in call_in_realtime(agent, "payout", arguments, conversation_id=name)
+    assert not paid
 
 
 def test_pydantic_ai_marks_no_id_but_that_of_a_conversation(paid):

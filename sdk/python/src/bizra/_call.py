@@ -227,7 +227,7 @@ class Call:
         block = current_block()
         self.conversation, self.scope, self.budget = block.conversation, block.scope, ""
         self.is_generated = False  # a framework has made up the conversation
-        self.payer = ""  # the end user that a framework knows
+        self.framework_user: str = outer.framework_user if (outer := enclosing.get()) else ""
         self.context, self.step = block.context, block.step
         self.written: object = None  # the arguments before the framework validated them
         self.allowed: RunningCall | None = None
@@ -353,8 +353,8 @@ class Call:
             more["scope"] = self.scope
         if self.budget:
             more["budget"] = self.budget
-        if self.payer:
-            more["payer"] = self.payer
+        if self.framework_user:
+            more["framework_user"] = self.framework_user
         if self.step:
             more["step"] = self.step
         if self.context:

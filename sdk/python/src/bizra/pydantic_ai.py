@@ -47,7 +47,7 @@ class Govern(AbstractCapability[Any]):
             not_guarded(name)
 
         # The framework tells no hook of a rejection, but the model is about to read it.
-        for rejection in _rejections(request_context.messages[-1:]):
+        for rejection in _results(request_context.messages[-1:], "denied"):
             if rejected := _as_written(ctx, rejection.tool_call_id, self.declarations):
                 await rejected.awithdraw()
         return request_context
@@ -62,7 +62,9 @@ class Govern(AbstractCapability[Any]):
                 return await handler()
             finally:
                 for session, call_id, call in _rejectable.get():
-                    if any(rejection.tool_call_id == call_id for rejection in _rejections(session.new_messages())):
+                    # If the session has ended before the model was told, a rejection is recorded as an interruption.
+                    results = _results(session.new_messages(), "denied", "interrupted")
+                    if any(result.tool_call_id == call_id for result in results):
                         await call.awithdraw()
 
     async def after_tool_validate(
@@ -94,7 +96,7 @@ class _Toolset(WrapperToolset[Any]):
         elif original and ctx.tool_call_approved:
             await original.awithdraw()  # the application has edited the arguments
 
-        if not ctx.tool_call_approved and any(rejection.tool_name == name for rejection in _rejections(ctx.messages)):
+        if not ctx.tool_call_approved and any(result.tool_name == name for result in _results(ctx.messages, "denied")):
             await call.awithdraw()  # if a hook changes the arguments, the rejection itself has missed this approval
 
         denial = await call.abegin()
@@ -143,7 +145,7 @@ def _call(
     call.is_generated = is_generated(call.conversation)
     if call.is_generated:  # the block's name tells its payments from another customer's
         call.budget = outer.budget if outer else current_conversation()
-    call.payer = outer.payer if outer else str(ctx.user_id or "")
+    call.framework_user = str(ctx.user_id or call.framework_user)
     note_prompts(_prompts(ctx), call.conversation)
     return call
 
@@ -176,6 +178,6 @@ def _prompts(ctx: RunContext[Any]) -> list[object]:
     return contents
 
 
-def _rejections(messages: Sequence[ModelMessage]) -> list[ToolReturnPart]:
+def _results(messages: Sequence[ModelMessage], *outcomes: str) -> list[ToolReturnPart]:
     results = (part for message in messages for part in message.parts if isinstance(part, ToolReturnPart))
-    return [result for result in results if result.outcome == "denied"]
+    return [result for result in results if result.outcome in outcomes]
