@@ -1,4 +1,4 @@
-"""A realtime model of Pydantic AI that makes one tool call."""
+"""A realtime model of Pydantic AI that calls one tool."""
 
 import asyncio
 import contextlib
@@ -13,8 +13,8 @@ REALTIME = pytest.mark.filterwarnings("ignore:Capability `Govern` implements `be
 
 
 class CallingConnection(RealtimeConnection):
-    def __init__(self, call):
-        self.call, self.lifecycle = call, InferredLifecycle()
+    def __init__(self, calls):
+        self.calls, self.lifecycle = calls, InferredLifecycle()
         self.result, self.answered = None, asyncio.Event()
 
     async def send(self, content):
@@ -28,8 +28,10 @@ class CallingConnection(RealtimeConnection):
         return self.lifecycle.frames(self.events())
 
     async def events(self):
-        yield self.call
-        await self.answered.wait()
+        for call in self.calls:
+            self.answered.clear()
+            yield call
+            await self.answered.wait()
         yield ResponseDone()
 
 
@@ -44,11 +46,12 @@ class CallingModel(RealtimeModel):
         return contextlib.nullcontext(self.connection)
 
 
-def call_in_realtime(agent, tool, arguments, **options):
-    """Calls a tool in a new realtime session, and returns what the model is told, or None."""
+def call_in_realtime(agent, tool, arguments, times=1, **options):
+    """Calls a tool in a new realtime session, and returns what the model is told last, or None."""
 
     async def talk():
-        connection = CallingConnection(ToolCall("call-1", tool_name=tool, args=json.dumps(arguments)))
+        calls = [ToolCall(f"call-{number}", tool_name=tool, args=json.dumps(arguments)) for number in range(times)]
+        connection = CallingConnection(calls)
         async with agent.realtime(CallingModel(connection), **options).session() as session:
             async for _ in session:
                 pass

@@ -252,6 +252,7 @@ def test_pydantic_ai_tells_generated_conversations_apart_by_the_name_of_their_se
         (23.28, lambda agent, arguments, user: call_in_realtime(agent, "payout", arguments, user_id=user)),
         (23.29, lambda agent, _, user: asyncio.run(delegating_to(agent).run("go", user_id=user))),
         (23.35, lambda agent, _, user: asyncio.run(delegating_to(agent, user_id=user).run("go"))),
+        (23.38, lambda agent, _, user: asyncio.run(delegating_to(agent, user_id="service").run("go", user_id=user or "bob"))),
         (23.36, lambda _, arguments, user: asyncio.run(paying_through_decorator(arguments).run("go", user_id=user))),
     ],
 )
@@ -308,6 +309,26 @@ def test_pydantic_ai_revokes_the_approval_if_a_realtime_session_hangs_up_first(p
     handler = HandleDeferredToolCalls(hang_up)
     assert call_in_realtime(agent, "payout", arguments, conversation_id=name, capabilities=[handler]) is None
     assert "requires approval" in call_in_realtime(agent, "payout", arguments, conversation_id=name)
+    assert not paid
+
+
+@REALTIME
+@pytest.mark.parametrize("requires_approval", [False, True])
+def test_pydantic_ai_realtime_retry_cannot_use_a_rejected_approval(paid, requires_approval):
+    signed = []
+
+    def reject_only_the_first(_, requests):
+        [call] = requests.approvals
+        is_retry = bool(signed)
+        if not is_retry:
+            signed.append(requests.metadata[call.tool_call_id]["approval"])
+            sign(signed[0])
+        return pydantic_ai.DeferredToolResults(approvals={call.tool_call_id: is_retry})
+
+    arguments = {"amount": 923.39}
+    tool = pydantic_ai.Tool(plain_default, name="payout", requires_approval=requires_approval)
+    agent, handler = agent_calling(tool, arguments, DECLARED), HandleDeferredToolCalls(reject_only_the_first)
+    assert "requires approval" in call_in_realtime(agent, "payout", arguments, times=2, capabilities=[handler])
     assert not paid
 
 

@@ -77,6 +77,7 @@ class Govern(AbstractCapability[Any]):
             return args
 
         checked = _call(ctx, call.tool_call_id, call.tool_name, tool, args, self.declarations)
+        await _withdraw_after_rejection(ctx, checked)
         await checked.acheck()
         _note_rejectable(ctx, call.tool_call_id, checked)
         if always_asks and (pause := checked.pause(resumed=False)):
@@ -96,8 +97,8 @@ class _Toolset(WrapperToolset[Any]):
         elif original and ctx.tool_call_approved:
             await original.awithdraw()  # the application has edited the arguments
 
-        if not ctx.tool_call_approved and any(result.tool_name == name for result in _results(ctx.messages, "denied")):
-            await call.awithdraw()  # if a hook changes the arguments, the rejection itself has missed this approval
+        if not ctx.tool_call_approved:
+            await _withdraw_after_rejection(ctx, call)
 
         denial = await call.abegin()
         if pause := call.pause(resumed=ctx.tool_call_approved):
@@ -108,6 +109,12 @@ class _Toolset(WrapperToolset[Any]):
         with call.running_in_adapter():
             call.output = await super().call_tool(name, tool_args, ctx, tool)
         return call.output
+
+
+async def _withdraw_after_rejection(ctx: RunContext[Any], call: Call) -> None:
+    """A rejection leaves its approval if a hook changes the arguments, or until a realtime session ends."""
+    if any(result.tool_name == call.tool for result in _results(ctx.messages, "denied")):
+        await call.awithdraw()
 
 
 def _note_rejectable(ctx: RunContext[Any], call_id: str | None, call: Call) -> None:
@@ -145,7 +152,7 @@ def _call(
     call.is_generated = is_generated(call.conversation)
     if call.is_generated:  # the block's name tells its payments from another customer's
         call.budget = outer.budget if outer else current_conversation()
-    call.framework_user = str(ctx.user_id or call.framework_user)
+    call.framework_user = call.framework_user or str(ctx.user_id or "")
     note_prompts(_prompts(ctx), call.conversation)
     return call
 
