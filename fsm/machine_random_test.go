@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -136,11 +137,9 @@ func (g *proofGenerator) proof(action string) *pci.Envelope {
 	s := g.sender(action)
 	g.base = g.head()
 	data := g.data(action)
-	if rapid.IntRange(0, 15).Draw(g.rt, "spoil") == 0 {
-		for name := range data {
-			data[name] = g.malformedValue()
-			break
-		}
+	if rapid.IntRange(0, 15).Draw(g.rt, "spoil") == 0 && len(data) > 0 {
+		name := rapid.SampledFrom(slices.Sorted(maps.Keys(data))).Draw(g.rt, "spoiled")
+		data[name] = g.malformedValue()
 	}
 
 	if action == "session.transition" && data["session"] != g.base.Session {
