@@ -70,11 +70,11 @@ func TestRaftSnapshot_InstallSurvivesKill(t *testing.T) {
 				checkHalfway(t, r, slow, m)
 			}
 
-			log := len(slow.Log())
+			log, started := len(slow.Log()), time.Now()
 			slow.Start()
 			slow.AwaitSize(int64(record.Len()) + 1) // and the genesis entry
 			if hit {
-				checkResumed(t, slow, m, slow.Log()[log:])
+				checkResumed(t, slow, m, slow.Log()[log:], started)
 			}
 		}
 
@@ -159,20 +159,20 @@ func checkHalfway(t *testing.T, r *Region, n *Node, m installStage) {
 }
 
 // checkResumed checks how the node continued after the kill.
-func checkResumed(t *testing.T, n *Node, m installStage, log string) {
+func checkResumed(t *testing.T, n *Node, m installStage, log string, started time.Time) {
 	t.Helper()
 	if finished := strings.Contains(log, "completing the installation of a received snapshot"); finished != m.finished {
 		t.Errorf("killed when %s, the next start went on with the swap: %v\n%s", m.name, finished, log)
 	}
 
-	left, err := os.ReadDir(filepath.Join(n.DataDir, "snapshots"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for _, e := range left {
-		if e.Name() == "swap" || e.Name() == "replaced" {
-			t.Errorf("killed when %s, %s is still there after the next start", m.name, e.Name())
+	// The leader got no response, so it sends the snapshot again. Newer files belong to that installation.
+	for _, name := range []string{"swap", "replaced"} {
+		left, err := os.Stat(filepath.Join(n.DataDir, "snapshots", name))
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			t.Fatal(err)
+		}
+		if err == nil && left.ModTime().Before(started) {
+			t.Errorf("killed when %s, %s is still there after the next start", m.name, name)
 		}
 	}
 }
