@@ -28,6 +28,8 @@ const (
 	connectTimeout  = 5 * time.Second
 	// firstRounds is how often a new node tries its addresses before it concludes that they are wrong.
 	firstRounds = 3
+	// crowdedTimeout is how long it keeps trying instead, if a voter seems to be at a limit of its peer port.
+	crowdedTimeout = time.Minute
 	// silenceLogInterval is the time between two warnings of a waiting node whose request reaches no voter.
 	silenceLogInterval = time.Minute
 )
@@ -48,10 +50,15 @@ func (a *applicant) requestUninvited(ctx context.Context) error {
 
 	resumes := a.keepKey
 	announced := false
-	lastWarning := time.Now()
+	began := time.Now()
+	lastWarning, patientUntil := began, began
 	for round := 1; ; round++ {
 		accepted, err := a.requestFromAll(ctx, targets)
 		isPending := errors.Is(err, errPending)
+		if p2p.IsCrowded(err) {
+			patientUntil = began.Add(crowdedTimeout)
+		}
+
 		switch {
 		case err == nil:
 			return a.saveAccepted(accepted)
@@ -61,14 +68,14 @@ func (a *applicant) requestUninvited(ctx context.Context) error {
 			// Nothing is lost with a key that was never shown to anybody.
 			a.keepKey = resumes || announced
 			return a.explainRefusal(err)
-		case !a.keepKey && round == firstRounds:
+		case !a.keepKey && round >= firstRounds && time.Now().After(patientUntil):
 			return fmt.Errorf("%w: check that the node is running and its port is reachable from this machine, "+
 				"and copy its multiaddr from `bizra status`; the nodes of `bizra dev` accept only their own machine",
 				err)
 		}
 
 		// The fingerprint is shown also while the voters are too busy to respond, because an operator can name it.
-		if !announced && (isPending || round >= firstRounds) {
+		if !announced && a.keepKey && (isPending || round >= firstRounds) {
 			announced = true
 			a.OnWait(connect.Fingerprint(a.dataDir.NodeKey.Public()))
 		}
