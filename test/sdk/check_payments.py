@@ -118,7 +118,8 @@ class LossyHandler(BaseHTTPRequestHandler):
             text = response.read()
         network.responses.append((json.loads(request)["order"], text.decode()))
 
-        if network.chance.random() < LOST_RESPONSES:
+        # A short run could lose none by chance, so the first ones are always lost.
+        if len(network.responses) <= CONTAINERS or network.chance.random() < LOST_RESPONSES:
             network.losses.append("response")
             return
         with contextlib.suppress(ConnectionError):
