@@ -29,7 +29,7 @@ const exitTimeout = time.Second
 const watchdog = `trap '' HUP INT TERM; read line; kill -s TERM 0; PATH=/bin:/usr/bin:$PATH sleep 1; kill -s KILL 0`
 
 // isOwnCredential reports whether a variable, as NAME=VALUE, has a credential of bizra, which no server may inherit.
-// A node's option can have one under any name, as the invitation in BIZRA_NODE_JOIN does.
+// All options of a node count as credentials, because BIZRA_NODE_JOIN, for example, can contain an invitation.
 func isOwnCredential(variable string) bool {
 	name, _, _ := strings.Cut(variable, "=")
 	return strings.HasPrefix(name, "BIZRA_NODE_") || strings.HasPrefix(name, "BIZRA_") && secret.IsCredentialName(name)

@@ -28,7 +28,7 @@ const (
 	connectTimeout  = 5 * time.Second
 	// firstRounds is how often a new node tries its addresses before it concludes that they are wrong.
 	firstRounds = 3
-	// crowdedTimeout is how long it keeps trying instead, if a voter seems to be at a limit of its peer port.
+	// crowdedTimeout is how long a new node keeps trying if a voter's peer port seems to be full.
 	crowdedTimeout = time.Minute
 	// silenceLogInterval is the time between two warnings of a waiting node whose request reaches no voter.
 	silenceLogInterval = time.Minute

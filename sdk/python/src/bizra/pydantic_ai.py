@@ -112,7 +112,10 @@ class _Toolset(WrapperToolset[Any]):
 
 
 async def _withdraw_after_rejection(ctx: RunContext[Any], call: Call) -> None:
-    """A rejection leaves its approval if a hook changes the arguments, or until a realtime session ends."""
+    """Withdraws the call's approval if the application has rejected a call of the same tool before.
+
+    That approval can still exist if a hook has changed the arguments, or if the realtime session is still open.
+    """
     if any(result.tool_name == call.tool for result in _results(ctx.messages, "denied")):
         await call.awithdraw()
 
