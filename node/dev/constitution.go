@@ -21,6 +21,9 @@ const (
 	upgradeTimeout  = 3 * time.Minute // a leader first tries to activate a state version after one minute
 )
 
+// firstHistoryDays is limits.history_days in a directory that 0.1.0 created.
+const firstHistoryDays = 2
+
 // updateConstitution activates [Config.Constitution]. Without one, it upgrades the default constitution of 0.1.0, and
 // leaves any other alone.
 func (f *Federation) updateConstitution(ctx context.Context) error {
@@ -112,12 +115,15 @@ func (f *Federation) upgradeDefault(ctx context.Context) error {
 		return err
 	}
 
-	// Leave out the settings that [create] adds.
 	active := f.Nodes[0].Document().Constitution
+	if active.Limits.HistoryDays != firstHistoryDays {
+		return nil
+	}
+	active.Limits.HistoryDays = builtIn.Limits.HistoryDays
+
 	plain := active
-	plain.Limits.HistoryDays = builtIn.Limits.HistoryDays
-	plain.Finders = nil
-	if active.Limits.HistoryDays != keepDays || !constitution.IsFirstDefault(plain.PolicyHash()) {
+	plain.Finders = nil // [create] adds one
+	if !constitution.IsFirstDefault(plain.PolicyHash()) {
 		return nil
 	}
 

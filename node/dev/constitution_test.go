@@ -46,6 +46,7 @@ func TestStart_UpgradesOnlyFirstDefault(t *testing.T) {
 
 			old := cfg.Document.Constitution
 			old.Thresholds.FateMin = fateMin
+			old.Limits.HistoryDays = firstHistoryDays
 			old.Rules = old.Rules[:len(old.Rules)-1]
 			old.Labels = maps.Clone(old.Labels)
 			delete(old.Labels, string(effect.Undeclared))

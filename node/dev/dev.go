@@ -23,7 +23,6 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
@@ -44,7 +43,6 @@ const (
 
 const (
 	firstCredits = 1000 * market.Credit // of each owner
-	keepDays     = 2                    // so that a forgotten trial does not fill the disk
 	retriesMax   = 30                   // of a request; enough for several elections
 )
 
@@ -99,7 +97,6 @@ func create(dir, name string, regions, voters int) error {
 		return err
 	}
 	law.Limits.OpenRegistration = true
-	law.Limits.HistoryDays = keepDays
 	law.Finders = []string{fmt.Sprintf("%x", finderKey.Public())}
 
 	shape := setup.Topology{Voters: voters, Operators: 1, Market: marketRules()}
@@ -209,8 +206,6 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 				CallIndexPath: filepath.Join(own, datadir.FileCallIndex),
 				Log:           f.Log,
 				OpenAdmission: operator,
-				Keep:          keepDays,
-				Archive:       retention.NoArchive,
 			}
 
 			cfg.Raft.HeartbeatTimeout = patience

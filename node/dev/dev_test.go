@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -36,4 +37,18 @@ func TestStart_SaysWhyItWaitsForAnotherVoter(t *testing.T) {
 
 	_, err := Start(ctx, Config{Dir: dir, Document: document, HTTP: loopback + ":0", Log: log})
 	check.ErrorIs(t, err, context.Canceled)
+}
+
+func TestStart_VotersKeepEveryEntry(t *testing.T) {
+	check.E2E(t)
+	cfg := Config{Dir: t.TempDir(), HTTP: loopback + ":0", Log: slog.New(slog.DiscardHandler)}
+	cfg.Document = check.Must(Open(cfg.Dir, 1, 1))
+	f := check.Must(Start(t.Context(), cfg))
+	t.Cleanup(func() { check.NoError(t, f.Close()) })
+
+	check.Equal(t, check.Must(f.Nodes[0].Status()).Retention.KeepDays, 0)
+
+	// Sessions expire as they do in production.
+	want := check.Must(constitution.Default()).Limits.HistoryDays
+	check.Equal(t, f.Nodes[0].Document().Constitution.Limits.HistoryDays, want)
 }

@@ -69,9 +69,7 @@ injections (unless your "finders" list is full).
 With --tree, two child federations, east and west, anchor their ledgers in region a. They have one
 voter per region.
 
-Data, keys and ports are preserved across restarts. To start over, delete the data directory. Nodes
-retain the last two days on which proofs were submitted, and permanently delete older entries. A
-constitution of your own extends this to its limits.history_days.
+Data, keys and ports are preserved across restarts. To start over, delete the data directory.
 
 Do not use this federation in production. Unknown agents are registered on their first accepted
 proof, any local process can read the ledger, and any local node can join as a read replica.`,
