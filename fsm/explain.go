@@ -98,7 +98,7 @@ func explainState(from string) string {
 func explainRules(ruling *outcome.RuleDecision, reason, message string) string {
 	nextStep := explainReason(reason)
 	if ruling != nil && ruling.Request != 0 && reason == outcome.ReasonApprovalNeeded {
-		nextStep = fmt.Sprintf("The request in entry %d is pending. After an approver has signed it, "+
+		nextStep = fmt.Sprintf("The request in entry %d is pending. After it has been approved, "+
 			"retry the call with the receipt's call field in data.approval, and without data.request.", ruling.Request)
 	}
 	if ruling == nil || ruling.Rule == "" {
