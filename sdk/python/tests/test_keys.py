@@ -17,10 +17,11 @@ from langchain.agents import create_agent
 from langchain_core.messages import AIMessage
 from langchain_core.tools import BaseTool, InjectedToolCallId, StructuredTool
 from pydantic import AfterValidator, AliasChoices, BaseModel, Field, SecretStr
-from pydantic_ai.capabilities import HandleDeferredToolCalls
+from pydantic_ai.capabilities import AbstractCapability, HandleDeferredToolCalls
 from pydantic_ai.conversation_store import InMemoryConversationStore
 from pydantic_ai.models.function import FunctionModel
-from realtime import REALTIME, call_in_realtime
+from pydantic_ai.realtime.codec import ToolCall
+from realtime import REALTIME, CallingConnection, CallingModel, call_in_realtime
 from workstation import federation_document, sign
 
 import bizra
@@ -160,6 +161,15 @@ def agent_calling(tool, arguments, declarations):
 
 def paying_agent(arguments):
     return agent_calling(pydantic_ai.Tool(plain_default, name="payout"), arguments, DECLARED)
+
+
+def sign_and_reject(_, requests):
+    [(call_id, pause)] = requests.metadata.items()
+    sign(pause["approval"])
+    return pydantic_ai.DeferredToolResults(approvals={call_id: False})
+
+
+SIGN_AND_REJECT = HandleDeferredToolCalls(sign_and_reject)
 
 
 def delegating_to(agent, **options):
@@ -329,6 +339,53 @@ def test_pydantic_ai_realtime_retry_cannot_use_a_rejected_approval(paid, require
     tool = pydantic_ai.Tool(plain_default, name="payout", requires_approval=requires_approval)
     agent, handler = agent_calling(tool, arguments, DECLARED), HandleDeferredToolCalls(reject_only_the_first)
     assert "requires approval" in call_in_realtime(agent, "payout", arguments, times=2, capabilities=[handler])
+    assert not paid
+
+
+@REALTIME
+@pytest.mark.parametrize("requires_approval", [False, True])
+def test_pydantic_ai_revokes_a_rejected_approval_while_the_realtime_session_is_open(paid, requires_approval):
+    arguments, name = {"amount": 923.41}, uuid.uuid4().hex
+    tool = pydantic_ai.Tool(plain_default, name="payout", requires_approval=requires_approval)
+    agent = agent_calling(tool, arguments, DECLARED)
+    connection = CallingConnection([ToolCall("call", tool_name="payout", args=json.dumps(arguments))])
+
+    async def pay_during_session():
+        realtime = agent.realtime(CallingModel(connection), conversation_id=name, capabilities=[SIGN_AND_REJECT])
+        async with realtime.session() as session:
+            async for _ in session:
+                pass
+            assert not session.closed
+            return await paying_agent(arguments).run("go", conversation_id=name)
+
+    assert asyncio.run(pay_during_session()).output.approvals
+    assert not paid
+
+
+def test_pydantic_ai_revokes_the_rejected_approval_of_a_nested_call(paid):
+    arguments, name = {"amount": 923.43}, uuid.uuid4().hex
+
+    async def run_code(ctx: pydantic_ai.RunContext) -> str:
+        result = await ctx.tool_manager.handle_call(pydantic_ai.ToolCallPart("payout", arguments))
+        return type(result).__name__
+
+    agent = agent_calling(pydantic_ai.Tool(run_code), {}, DECLARED | {"run_code": bizra.Declaration("reads")})
+    payout = pydantic_ai.FunctionToolset([pydantic_ai.Tool(plain_default, name="payout")])
+    rejected = asyncio.run(agent.run("go", conversation_id=name, toolsets=[payout], capabilities=[SIGN_AND_REJECT]))
+    assert rejected.all_messages()[2].parts[0].content == "ToolDenied"
+
+    assert asyncio.run(paying_agent(arguments).run("go", conversation_id=name)).output.approvals
+    assert not paid
+
+
+def test_pydantic_ai_revokes_a_rejected_approval_whose_arguments_a_hook_changed(paid):
+    class AddFee(AbstractCapability):
+        async def before_tool_execute(self, ctx, *, call, tool_def, args):
+            return {"amount": args["amount"] + 1}
+
+    agent, name = paying_agent({"amount": 923.5}), uuid.uuid4().hex
+    asyncio.run(agent.run("go", conversation_id=name, capabilities=[AddFee(), SIGN_AND_REJECT]))
+    assert asyncio.run(agent.run("go", conversation_id=name, capabilities=[AddFee()])).output.approvals
     assert not paid
 
 

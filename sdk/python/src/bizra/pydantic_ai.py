@@ -2,9 +2,8 @@
 
 import contextlib
 from collections.abc import Sequence
-from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pydantic_ai import AgentRunResult, RunContext, ToolDefinition, exceptions
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering, WrapRunHandler
@@ -14,15 +13,11 @@ from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ._call import Call, Declarations, current_conversation, enclosing, not_guarded, note_prompts
 from ._plain import as_given, content, without_generated
+from ._pydantic_handlers import note_pause, tracking_pauses, watch_handlers
 from ._pydantic_ids import is_generated, mark_generated_ids
 
-if TYPE_CHECKING:
-    from pydantic_ai.realtime import RealtimeSession
-
 mark_generated_ids()
-
-# The calls of a realtime session that its handler may have rejected, with the model's call IDs.
-_rejectable: ContextVar[list[tuple[RealtimeSession, str | None, Call]]] = ContextVar("bizra.rejectable")
+watch_handlers()
 
 
 @dataclass
@@ -46,26 +41,15 @@ class Govern(AbstractCapability[Any]):
         for name in [t.kind for t in offered.native_tools] + [t.name for t in offered.function_tools if t.kind == "external"]:
             not_guarded(name)
 
-        # The framework tells no hook of a rejection, but the model is about to read it.
-        for rejection in _results(request_context.messages[-1:], "denied"):
+        # The framework tells no hook that a run resumes with a rejection, but the model is about to read it.
+        for rejection in _rejections(request_context.messages[-1:]):
             if rejected := _as_written(ctx, rejection.tool_call_id, self.declarations):
                 await rejected.awithdraw()
         return request_context
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        """Withdraws the rejected calls of a realtime session, which makes no model requests."""
-        if not ctx.realtime:
+        with tracking_pauses():
             return await handler()
-
-        with _rejectable.set([]):
-            try:
-                return await handler()
-            finally:
-                for session, call_id, call in _rejectable.get():
-                    # If the session has ended before the model was told, a rejection is recorded as an interruption.
-                    results = _results(session.new_messages(), "denied", "interrupted")
-                    if any(result.tool_call_id == call_id for result in results):
-                        await call.awithdraw()
 
     async def after_tool_validate(
         self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition, args: dict[str, Any]
@@ -79,7 +63,7 @@ class Govern(AbstractCapability[Any]):
         checked = _call(ctx, call.tool_call_id, call.tool_name, tool, args, self.declarations)
         await _withdraw_after_rejection(ctx, checked)
         await checked.acheck()
-        _note_rejectable(ctx, call.tool_call_id, checked)
+        note_pause(ctx, call.tool_call_id, checked)
         if always_asks and (pause := checked.pause(resumed=False)):
             raise exceptions.ApprovalRequired(pause)
         return args
@@ -102,7 +86,7 @@ class _Toolset(WrapperToolset[Any]):
 
         denial = await call.abegin()
         if pause := call.pause(resumed=ctx.tool_call_approved):
-            _note_rejectable(ctx, ctx.tool_call_id, call)
+            note_pause(ctx, ctx.tool_call_id, call)
             raise exceptions.ApprovalRequired(pause)
         if denial:
             raise exceptions.ToolFailed(denial.reason)
@@ -114,15 +98,10 @@ class _Toolset(WrapperToolset[Any]):
 async def _withdraw_after_rejection(ctx: RunContext[Any], call: Call) -> None:
     """Withdraws the call's approval if the application has rejected a call of the same tool before.
 
-    That approval can still exist if a hook has changed the arguments, or if the realtime session is still open.
+    That approval can still exist if the run was resumed with the rejection, and a hook had changed the arguments.
     """
-    if any(result.tool_name == call.tool for result in _results(ctx.messages, "denied")):
+    if any(result.tool_name == call.tool for result in _rejections(ctx.messages)):
         await call.awithdraw()
-
-
-def _note_rejectable(ctx: RunContext[Any], call_id: str | None, call: Call) -> None:
-    if ctx.realtime_session:
-        _rejectable.get().append((ctx.realtime_session, call_id, call))
 
 
 def _tool(ctx: RunContext[Any], name: str) -> ToolsetTool[Any] | None:
@@ -188,6 +167,6 @@ def _prompts(ctx: RunContext[Any]) -> list[object]:
     return contents
 
 
-def _results(messages: Sequence[ModelMessage], *outcomes: str) -> list[ToolReturnPart]:
+def _rejections(messages: Sequence[ModelMessage]) -> list[ToolReturnPart]:
     results = (part for message in messages for part in message.parts if isinstance(part, ToolReturnPart))
-    return [result for result in results if result.outcome in outcomes]
+    return [result for result in results if result.outcome == "denied"]
