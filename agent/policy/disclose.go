@@ -255,10 +255,13 @@ func FindObstacle(text string, bytesMax int, private bool) string {
 	if private || (len(text) <= bytesMax && redact.MentionsMemory(text)) {
 		return obstacleMemory
 	}
+	if len(text) <= bytesMax && secret.HasPassword(text) {
+		return ObstacleSecret
+	}
 	return findSizeOrSecretObstacle(text, bytesMax)
 }
 
-// findSizeOrSecretObstacle is [FindObstacle] without the check for memories.
+// findSizeOrSecretObstacle is [FindObstacle] without the checks for memories and passwords.
 func findSizeOrSecretObstacle(text string, bytesMax int) string {
 	switch {
 	case len(text) > bytesMax:

@@ -452,7 +452,28 @@ func checkSecrets(envelope []byte) *pci.Reject {
 				"Remove it, or send its digest instead.",
 			found[0].Kind)
 	}
+	if hasPasswordInInput(envelope) {
+		return pci.Rejectf(pci.RejectSchema, "An argument in the input contains a password, which the region's "+
+			`readers would see. Remove the argument, or send "…" as its value.`)
+	}
 	return nil
+}
+
+// hasPasswordInInput reports whether a valid submission discloses an input with a password.
+func hasPasswordInInput(submission []byte) bool {
+	if !secret.MentionsPassword(string(submission)) { // spares most proofs a second decoding
+		return false
+	}
+	envelope, attachments, err := attachment.Open(submission)
+	if err != nil {
+		return false
+	}
+
+	input := envelope.Payload.Data.At("input")
+	if attached := attachment.Find(attachments, input); attached != nil {
+		return secret.HasPassword(attached.Text)
+	}
+	return secret.HasPassword(input.Canonical())
 }
 
 // checkLines splits a batch, and returns the error of each line that must not be submitted. The caller must go on with

@@ -17,8 +17,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -457,6 +459,36 @@ func TestSubmit_RejectsPlaintextCredentials(t *testing.T) {
 	lines := strings.Split(strings.TrimSpace(w.Body.String()), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], "GitHub token") || strings.Contains(lines[0]+lines[2], "GitHub token") {
 		t.Errorf("three proofs, the second with a token: %s, want that one refused alone", w.Body)
+	}
+}
+
+func TestSubmit_RejectsPasswordInInput(t *testing.T) {
+	f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+		return []api.ProofResult{resultWithReceipt(pci.Success, knownDigest)}, nil
+	}}
+	s, _ := newServer(t, f, api.Config{})
+	bot := fsmtest.New(1, 1).Agent("bot", 1)
+	step := func(field string, value any, attachments ...attachment.Attachment) string {
+		data := fsmtest.Transition("s", "computing", "tool", "log_in", field, value)
+		return string(attachment.Join(bot.Sign(action.SessionTransition, data, "").Canonical(), attachments))
+	}
+	attached := func(field, text string) string {
+		a := attachment.Attachment{Text: text}
+		return step(field, check.Must(a.Digest()).Fields(), a)
+	}
+
+	for submission, wantRefused := range map[string]bool{
+		attached("input", `{"password":"hunter2"}`):          true,
+		step("input", map[string]any{"password": "hunter2"}): true,
+		attached("input", `{"password":"…"}`):                false,
+		attached("reason", `{"password":"forgotten"}`):       false,
+	} {
+		for _, media := range []string{"application/json", wire.MediaNDJSON} {
+			body := doRequest(s, "POST", "/v1/proofs", submission, "Content-Type", media).Body.String()
+			if strings.Contains(body, "contains a password") != wantRefused || strings.Contains(body, "hunter2") {
+				t.Errorf("%s as %s gets %s, want it refused: %v", submission, media, body, wantRefused)
+			}
+		}
 	}
 }
 
