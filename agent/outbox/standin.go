@@ -166,10 +166,12 @@ func (o *Outbox) redactString(text string) string {
 func withholdRefusedAttachments(
 	fields map[string]any, data pci.Value, all []attachment.Attachment,
 ) []attachment.Attachment {
-	isRefused := func(a attachment.Attachment) bool { return redact.NodeRefuses(a.Text) }
+	input := attachment.Find(all, data.At("input"))
+	isRefused := func(a attachment.Attachment) bool {
+		return redact.NodeRefuses(a.Text) || (input != nil && a == *input && secret.HasPassword(a.Text))
+	}
 	attachments := slices.DeleteFunc(slices.Clone(all), isRefused)
 
-	input := attachment.Find(all, data.At("input"))
 	refusesInput := input != nil && !slices.Contains(attachments, *input)
 	if refusesInput {
 		fields["input"] = input.PrivateFields()

@@ -59,6 +59,7 @@ func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 		{`{"command":"ls"}`, `{"dir":"/srv"}`, 2},
 		{`{"command":"ls"}`, refused, 1},
 		{refused, `{"dir":"/srv"}`, 0},
+		{`{"password":"hunter2"}`, `{"dir":"/work"}`, 0},
 	} {
 		var step StepData
 		step.Input = step.Attach(c.input)
@@ -76,7 +77,7 @@ func TestWithholdRefusedAttachments_DropsTheirDigests(t *testing.T) {
 		if named := attachment.DigestsIn(signed); len(named) != c.sent {
 			t.Errorf("%+v: %d attachments are named, want %d", c, len(named), c.sent)
 		}
-		if attachment.IsPrivate(signed.At("input")) != (c.input == refused) {
+		if attachment.IsPrivate(signed.At("input")) != (c.sent == 0) {
 			t.Errorf("%+v: the signed input is %s", c, signed.At("input").Canonical())
 		}
 	}
