@@ -317,7 +317,7 @@ func TestDev_StartsOverWithNewReadReplica(t *testing.T) {
 	r := newNewcomer(t)
 
 	// Only the first federation gets a second version of its document, and the command says what that resets.
-	const apply = "bizra constitution apply policy.yaml 2>notes && grep -q '^+ limits.history_days: 30' notes"
+	const apply = "bizra constitution apply policy.yaml 2>notes && grep -q '^- finders:' notes"
 	r.follow(strings.NewReplacer("~~~", "```", "CHANGE", apply, "REPLICA", "local-1").Replace(devNewcomerTour), 5)
 	r.follow(strings.NewReplacer("~~~", "```", "CHANGE", "true", "REPLICA", "local-2").Replace(devNewcomerTour), 5)
 }
