@@ -46,7 +46,7 @@ var sentences = map[string]string{
 	reasonRequestDiffers: "This call has an approval request. The approval must have the same effects and " +
 		"data.binding, and must reference the request's entry in data.request. `bizra approve` sets these for you.",
 	outcome.ReasonApprovalNeeded: "Include data.request to send the call to its approvers. " +
-		"After one of them signs approval.grant, retry the call with its ID in data.approval instead.",
+		"After they have signed approval.grant, retry the call with its ID in data.approval instead.",
 	outcome.ReasonApprovalUnknown: "No approval was found for the call in data.approval. " +
 		"Request approval for the call.",
 	outcome.ReasonApprovalExpired: "The approval in data.approval has expired, " +

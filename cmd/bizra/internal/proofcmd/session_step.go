@@ -159,7 +159,7 @@ func (opts *submissionOptions) withStepSigner(
 func adviceInFlags() []string {
 	return []string{
 		"Include data.request to send the call to its approvers. " +
-			"After one of them signs approval.grant, retry the call with its ID in data.approval instead.",
+			"After they have signed approval.grant, retry the call with its ID in data.approval instead.",
 		"To request approval, rerun the command with --ask.",
 		"retry the call with the receipt's call field in data.approval, and without data.request.",
 		"rerun this command.",
