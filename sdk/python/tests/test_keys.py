@@ -362,6 +362,46 @@ def test_pydantic_ai_revokes_a_rejected_approval_while_the_realtime_session_is_o
     assert not paid
 
 
+@REALTIME
+@pytest.mark.parametrize("has_decided", [False, True])
+def test_pydantic_ai_revokes_the_approval_if_the_application_leaves_a_realtime_session(paid, has_decided):
+    arguments, name, signed = {"amount": 923.42}, uuid.uuid4().hex, asyncio.Event()
+
+    async def decide(ctx, requests):
+        rejection = sign_and_reject(ctx, requests)
+        signed.set()
+        return rejection if has_decided else await asyncio.Future()
+
+    async def listen(session):
+        async for _ in session:
+            pass
+
+    async def leave():
+        model = CallingModel(CallingConnection([ToolCall("call", tool_name="payout", args=json.dumps(arguments))]))
+        realtime = paying_agent(arguments).realtime(model, conversation_id=name, capabilities=[HandleDeferredToolCalls(decide)])
+        async with realtime.session() as session:
+            listening = asyncio.create_task(listen(session))
+            await signed.wait()
+        await listening
+
+    asyncio.run(leave())
+    assert asyncio.run(paying_agent(arguments).run("go", conversation_id=name)).output.approvals
+    assert not paid
+
+
+def test_pydantic_ai_pays_the_approved_one_of_two_equal_calls(paid):
+    def respond(messages, _):
+        calls = [pydantic_ai.ToolCallPart("payout", {"amount": 923.44}, call_id) for call_id in ("first", "second")]
+        return pydantic_ai.ModelResponse([pydantic_ai.TextPart("done")] if len(messages) > 1 else calls)
+
+    def decide(_, requests):
+        sign(requests.metadata["first"]["approval"])
+        return pydantic_ai.DeferredToolResults(approvals={"first": True, "second": False})
+
+    asyncio.run(paying_agent({}).run("go", model=FunctionModel(respond), capabilities=[HandleDeferredToolCalls(decide)]))
+    assert len(paid) == 1
+
+
 def test_pydantic_ai_revokes_the_rejected_approval_of_a_nested_call(paid):
     arguments, name = {"amount": 923.43}, uuid.uuid4().hex
 

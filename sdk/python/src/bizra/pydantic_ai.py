@@ -48,7 +48,7 @@ class Govern(AbstractCapability[Any]):
         return request_context
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        with tracking_pauses():
+        async with tracking_pauses(ctx):
             return await handler()
 
     async def after_tool_validate(
