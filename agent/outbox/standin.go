@@ -167,8 +167,10 @@ func withholdRefusedAttachments(
 	fields map[string]any, data pci.Value, all []attachment.Attachment,
 ) []attachment.Attachment {
 	input := attachment.Find(all, data.At("input"))
+	request := attachment.Find(all, data.At("request"))
 	isRefused := func(a attachment.Attachment) bool {
-		return redact.NodeRefuses(a.Text) || (input != nil && a == *input && secret.HasPassword(a.Text))
+		hasArguments := (input != nil && a == *input) || (request != nil && a == *request)
+		return redact.NodeRefuses(a.Text) || (hasArguments && secret.FindPassword(a.Text) != "")
 	}
 	attachments := slices.DeleteFunc(slices.Clone(all), isRefused)
 

@@ -134,6 +134,8 @@ func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, ne
 func findInputObstacle(about *subject, text string, needed bool) string {
 	_, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
 	switch {
+	case !needed && len(text) <= RecordedBytesMax && secret.FindPassword(text) != "":
+		return ObstacleSecret
 	case !needed:
 		return FindObstacle(text, RecordedBytesMax, isAboutMemories)
 	case isAboutMemories:
@@ -255,13 +257,10 @@ func FindObstacle(text string, bytesMax int, private bool) string {
 	if private || (len(text) <= bytesMax && redact.MentionsMemory(text)) {
 		return obstacleMemory
 	}
-	if len(text) <= bytesMax && secret.HasPassword(text) {
-		return ObstacleSecret
-	}
 	return findSizeOrSecretObstacle(text, bytesMax)
 }
 
-// findSizeOrSecretObstacle is [FindObstacle] without the checks for memories and passwords.
+// findSizeOrSecretObstacle is [FindObstacle] without the check for memories.
 func findSizeOrSecretObstacle(text string, bytesMax int) string {
 	switch {
 	case len(text) > bytesMax:

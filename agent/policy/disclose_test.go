@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -182,6 +183,23 @@ func TestEvaluator_FullRecordOmitsPassword(t *testing.T) {
 	for input, want := range map[string]string{`{"user":"ada"}`: `{"user":"ada"}`, `{"password":"hunter2"}`: ""} {
 		if got := simulate(policy, attended, "log_in", input).Sent.Input; got != want {
 			t.Errorf("%s is sent as %q, want %q", input, got, want)
+		}
+	}
+}
+
+func TestMasking_LeavesNoPasswordThatNodesRefuse(t *testing.T) {
+	pays := []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}}
+	for _, name := range []string{"password", "dbPassWord", "WALLET_PASSPHRASE", "passwd", "tokenizer_password"} {
+		text := fmt.Appendf(nil, `{"users":[{%q:"hunter2"}]}`, name)
+		input, _ := ParseInput(text)
+		for _, effects := range [][]effect.Effect{nil, pays} {
+			for _, masked := range [][]byte{
+				MaskInput("t", input, effects), MaskArguments(text, effects), MaskContext(text, effects),
+			} {
+				if secret.FindPassword(string(masked)) != "" {
+					t.Errorf("%s is masked as %s, which a node refuses", text, masked)
+				}
+			}
 		}
 	}
 }

@@ -2,42 +2,61 @@ package secret
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 )
 
-// passwordWords end the name of a member that certainly holds a password. "pwd" may be the working directory.
-var passwordWords = []string{"password", "passphrase", "passwd"}
+var (
+	// passwordWords end the name of a member that holds a password. "pwd" may be the working directory.
+	passwordWords = []string{"password", "passphrase", "passwd"}
+	// notPasswords are the values of a flag such as "reset_password", and a common placeholder.
+	notPasswords = []string{"true", "false", "yes", "no", "[redacted]"}
+)
 
-// MentionsPassword is a fast test for whether a text may contain JSON for which [HasPassword] is true.
+// MentionsPassword is a fast test for whether a text may contain JSON in which [FindPassword] finds something.
 func MentionsPassword(text string) bool {
-	lower := strings.ToLower(text)
-	return slices.ContainsFunc(passwordWords, func(word string) bool { return strings.Contains(lower, word) })
+	return strings.Contains(text, "pass") || strings.Contains(text, "Pass") || strings.Contains(text, "PASS")
 }
 
-// HasPassword reports whether a JSON text has a member such as "db_password" with a string that [MaskValue] would hide.
-func HasPassword(text string) bool {
+// FindPassword returns the name of a member of a JSON text, such as "db_password", whose string is almost certainly a
+// password. It returns "" if there is none, as is always the case after [MaskValue].
+func FindPassword(text string) string {
 	var value any
-	return MentionsPassword(text) && json.Unmarshal([]byte(text), &value) == nil && hasPassword(value)
+	if !MentionsPassword(text) || json.Unmarshal([]byte(text), &value) != nil {
+		return ""
+	}
+	return findPasswordUnder("", value)
 }
 
-func hasPassword(value any) bool {
+func findPasswordUnder(name string, value any) string {
 	switch value := value.(type) {
+	case string:
+		if namesPassword(name) && !isPasswordPlaceholder(value) {
+			return name
+		}
 	case []any:
-		return slices.ContainsFunc(value, hasPassword)
+		for _, element := range value {
+			if found := findPasswordUnder("", element); found != "" {
+				return found
+			}
+		}
 	case map[string]any:
-		for name, member := range value {
-			if isPassword(name, member) || hasPassword(member) {
-				return true
+		for _, member := range slices.Sorted(maps.Keys(value)) {
+			if found := findPasswordUnder(member, value[member]); found != "" {
+				return found
 			}
 		}
 	}
-	return false
+	return ""
 }
 
-func isPassword(name string, value any) bool {
-	text, isString := value.(string)
+func namesPassword(name string) bool {
 	endsName := func(word string) bool { return strings.HasSuffix(strings.ToLower(name), word) }
-	return isString && slices.ContainsFunc(passwordWords, endsName) && IsCredentialName(name) &&
-		maskUnder(name, text, func(text string) string { return text }) != text
+	return slices.ContainsFunc(passwordWords, endsName) && IsCredentialName(name)
+}
+
+func isPasswordPlaceholder(text string) bool {
+	return strings.Trim(text, ".*"+hidden) == "" || variable().MatchString(text) ||
+		slices.Contains(notPasswords, strings.ToLower(text))
 }

@@ -2,23 +2,26 @@ package secret
 
 import "testing"
 
-func TestHasPassword(t *testing.T) {
-	for text, want := range map[string]bool{
-		`{"password":"hunter2"}`:                   true,
-		`{"users":[{"newPassWord" : "x"}]}`:        true,
-		`{"WALLET_PASSPHRASE":"open \"sesame\""}`:  true,
-		`{"passwd":"x"}`:                           true,
-		`{"password":"…"}`:                         false,
-		`{"password":"\u2026"}`:                    false,
-		`{"password":""}`:                          false,
-		`{"password":"$DB_PASSWORD"}`:              false,
-		`{"reset_password":true}`:                  false,
-		`{"password_file":"/run/secrets/db"}`:      false,
-		`{"pwd":"/home/ada"}`:                      false,
-		`{"query":"how do I change my password?"}`: false,
+func TestFindPassword(t *testing.T) {
+	for text, want := range map[string]string{
+		`{"password":"hunter2"}`:                   "password",
+		`{"users":[{"newPassWord" : "x"}]}`:        "newPassWord",
+		`{"WALLET_PASSPHRASE":"open \"sesame\""}`:  "WALLET_PASSPHRASE",
+		`{"passwd":"x","db_password":"y"}`:         "db_password",
+		`{"password":"…"}`:                         "",
+		`{"password":"\u2026"}`:                    "",
+		`{"password":"..."}`:                       "",
+		`{"password":"********"}`:                  "",
+		`{"password":""}`:                          "",
+		`{"password":"$DB_PASSWORD"}`:              "",
+		`{"reset_password":true}`:                  "",
+		`{"requires_password":"No"}`:               "",
+		`{"password_file":"/run/secrets/db"}`:      "",
+		`{"pwd":"/home/ada"}`:                      "",
+		`{"query":"how do I change my password?"}`: "",
 	} {
-		if got := HasPassword(text); got != want {
-			t.Errorf("HasPassword(%s) = %v, want %v", text, got, want)
+		if got := FindPassword(text); got != want {
+			t.Errorf("FindPassword(%s) = %q, want %q", text, got, want)
 		}
 	}
 }

@@ -452,28 +452,34 @@ func checkSecrets(envelope []byte) *pci.Reject {
 				"Remove it, or send its digest instead.",
 			found[0].Kind)
 	}
-	if hasPasswordInInput(envelope) {
-		return pci.Rejectf(pci.RejectSchema, "An argument in the input contains a password, which the region's "+
-			`readers would see. Remove the argument, or send "…" as its value.`)
+	if field, argument := findPassword(envelope); argument != "" {
+		return pci.Rejectf(pci.RejectSchema, "The argument %.80q of the %s contains a password, which the region's "+
+			`readers would see. Remove the argument, or send "..." as its value.`, argument, field)
 	}
 	return nil
 }
 
-// hasPasswordInInput reports whether a valid submission discloses an input with a password.
-func hasPasswordInInput(submission []byte) bool {
+// findPassword returns an argument with a password in a valid submission, and the field of the data that discloses it.
+func findPassword(submission []byte) (field, argument string) {
 	if !secret.MentionsPassword(string(submission)) { // spares most proofs a second decoding
-		return false
+		return "", ""
 	}
 	envelope, attachments, err := attachment.Open(submission)
 	if err != nil {
-		return false
+		return "", ""
 	}
 
-	input := envelope.Payload.Data.At("input")
-	if attached := attachment.Find(attachments, input); attached != nil {
-		return secret.HasPassword(attached.Text)
+	for _, field := range []string{"input", "request"} {
+		value := envelope.Payload.Data.At(field)
+		text := value.Canonical()
+		if attached := attachment.Find(attachments, value); attached != nil {
+			text = attached.Text
+		}
+		if argument := secret.FindPassword(text); argument != "" {
+			return field, argument
+		}
 	}
-	return secret.HasPassword(input.Canonical())
+	return "", ""
 }
 
 // checkLines splits a batch, and returns the error of each line that must not be submitted. The caller must go on with

@@ -462,7 +462,7 @@ func TestSubmit_RejectsPlaintextCredentials(t *testing.T) {
 	}
 }
 
-func TestSubmit_RejectsPasswordInInput(t *testing.T) {
+func TestSubmit_RejectsPasswordInArguments(t *testing.T) {
 	f := &fakeBackend{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
 		return []api.ProofResult{resultWithReceipt(pci.Success, knownDigest)}, nil
 	}}
@@ -478,10 +478,11 @@ func TestSubmit_RejectsPasswordInInput(t *testing.T) {
 	}
 
 	for submission, wantRefused := range map[string]bool{
-		attached("input", `{"password":"hunter2"}`):          true,
-		step("input", map[string]any{"password": "hunter2"}): true,
-		attached("input", `{"password":"…"}`):                false,
-		attached("reason", `{"password":"forgotten"}`):       false,
+		attached("input", `{"password":"hunter2"}`):            true,
+		step("input", map[string]any{"password": "hunter2"}):   true,
+		attached("request", `{"args":{"password":"hunter2"}}`): true,
+		attached("input", `{"password":"..."}`):                false,
+		attached("reason", `{"password":"forgotten"}`):         false,
 	} {
 		for _, media := range []string{"application/json", wire.MediaNDJSON} {
 			body := doRequest(s, "POST", "/v1/proofs", submission, "Content-Type", media).Body.String()
