@@ -10,11 +10,11 @@ import (
 var (
 	// passwordWords end the name of a member that holds a password. "pwd" may be the working directory.
 	passwordWords = []string{"password", "passphrase", "passwd"}
-	// notPasswords are the values of a flag such as "reset_password", and a common placeholder.
-	notPasswords = []string{"true", "false", "yes", "no", "[redacted]"}
+	// notPasswords are placeholders, and the values of a flag such as "reset_password".
+	notPasswords = []string{"true", "false", "yes", "no", "[redacted]", "<redacted>"}
 )
 
-// MentionsPassword is a fast test for whether a text may contain JSON in which [FindPassword] finds something.
+// MentionsPassword is a fast check. If it is false, [FindPassword] finds nothing in any part of the text.
 func MentionsPassword(text string) bool {
 	return strings.Contains(text, "pass") || strings.Contains(text, "Pass") || strings.Contains(text, "PASS")
 }
@@ -57,6 +57,6 @@ func namesPassword(name string) bool {
 }
 
 func isPasswordPlaceholder(text string) bool {
-	return strings.Trim(text, ".*"+hidden) == "" || variable().MatchString(text) ||
+	return strings.Contains(text, hidden) || strings.Trim(text, ".*") == "" || variable().MatchString(text) ||
 		slices.Contains(notPasswords, strings.ToLower(text))
 }

@@ -459,7 +459,7 @@ func checkSecrets(envelope []byte) *pci.Reject {
 	return nil
 }
 
-// findPassword returns an argument with a password in a valid submission, and the field of the data that discloses it.
+// findPassword searches the input and the request of a valid submission. argument is "" if neither has a password.
 func findPassword(submission []byte) (field, argument string) {
 	if !secret.MentionsPassword(string(submission)) { // spares most proofs a second decoding
 		return "", ""
