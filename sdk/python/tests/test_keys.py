@@ -389,6 +389,20 @@ def test_pydantic_ai_revokes_the_approval_if_the_application_leaves_a_realtime_s
     assert not paid
 
 
+@REALTIME
+def test_pydantic_ai_revokes_the_approval_if_a_realtime_handler_fails(paid):
+    def fail(ctx, requests):
+        sign_and_reject(ctx, requests)
+        raise ConnectionError
+
+    arguments, name = {"amount": 923.45}, uuid.uuid4().hex
+    agent = paying_agent(arguments)
+    with pytest.raises(ConnectionError):
+        call_in_realtime(agent, "payout", arguments, conversation_id=name, capabilities=[HandleDeferredToolCalls(fail)])
+    assert asyncio.run(agent.run("go", conversation_id=name)).output.approvals
+    assert not paid
+
+
 def test_pydantic_ai_pays_the_approved_one_of_two_equal_calls(paid):
     def respond(messages, _):
         calls = [pydantic_ai.ToolCallPart("payout", {"amount": 923.44}, call_id) for call_id in ("first", "second")]

@@ -20,15 +20,18 @@ from ._call import Call
 @dataclass
 class _Run:
     id: str | None
+    is_realtime: bool  # also inside a tool of a realtime session
     paused: dict[str | None, Call] = field(default_factory=dict)  # by the model's call ID
-    withdrawals: list[asyncio.Task[object]] = field(default_factory=list)
+    withdrawals: set[asyncio.Task[object]] = field(default_factory=set)
 
-    async def withdraw(self, rejected: Collection[str], approved: Collection[str] = ()) -> None:
-        # Equal calls share one request, which an approved one still needs.
-        needed = {self._request_of(call_id) for call_id in approved} - {None}
-        for call_id in rejected:
-            if call_id in self.paused and self._request_of(call_id) not in needed:
-                self.withdrawals.append(asyncio.create_task(self.paused.pop(call_id).awithdraw()))
+    async def settle(self, rejected: Collection[str], approved: Collection[str] = ()) -> None:
+        kept = self._take(approved)
+        for call in self._take(rejected):
+            # Equal calls share one approval, which an approved call still needs.
+            if not any(call.tool == other.tool and call.has_arguments_of(other) for other in kept):
+                withdrawal = asyncio.create_task(call.awithdraw())
+                self.withdrawals.add(withdrawal)
+                withdrawal.add_done_callback(self.withdrawals.discard)
         await self.await_withdrawals()
 
     async def await_withdrawals(self) -> None:
@@ -36,9 +39,8 @@ class _Run:
         if self.withdrawals:
             await asyncio.wait(self.withdrawals)
 
-    def _request_of(self, call_id: str) -> str | None:
-        call = self.paused.get(call_id)
-        return call.pending.approval if call and call.pending else None
+    def _take(self, call_ids: Collection[str]) -> list[Call]:
+        return [self.paused.pop(call_id) for call_id in call_ids if call_id in self.paused]
 
 
 _current: ContextVar[_Run] = ContextVar("bizra.run")
@@ -52,7 +54,8 @@ def _find_run(ctx: RunContext[Any]) -> _Run | None:
 @contextlib.asynccontextmanager
 async def tracking_pauses(ctx: RunContext[Any]) -> AsyncIterator[None]:
     """Makes `note_pause` remember the calls of a run."""
-    run = _Run(ctx.run_id)
+    outer = _current.get(None)
+    run = _Run(ctx.run_id, is_realtime=ctx.realtime or bool(outer and outer.is_realtime))
     with _current.set(run):
         try:
             yield
@@ -72,20 +75,20 @@ def watch_handlers() -> None:
     async def resolve_and_withdraw(
         manager: ToolManager[Any], requests: DeferredToolRequests, **keywords: Any
     ) -> DeferredToolResults | None:
-        ctx = manager.ctx
-        if not ctx or not (run := _find_run(ctx)):
+        run = manager.ctx and _find_run(manager.ctx)
+        if not run:
             return await resolve(manager, requests, **keywords)
 
         try:
             results = await resolve(manager, requests, **keywords)
-        except asyncio.CancelledError:
-            if ctx.realtime_session:  # the handler may have been about to reject the call, and nothing can resume it
-                await run.withdraw([call.tool_call_id for call in requests.approvals])
+        except BaseException:
+            if run.is_realtime:  # the handler may have been about to reject the call, and nothing can resume it
+                await run.settle([call.tool_call_id for call in requests.approvals])
             raise
 
         decisions = results.to_tool_call_results() if results else {}
         rejected = {call_id for call_id, decision in decisions.items() if isinstance(decision, ToolDenied)}
-        await run.withdraw(rejected, approved=decisions.keys() - rejected)
+        await run.settle(rejected, approved=decisions.keys() - rejected)
         return results
 
     ToolManager.resolve_deferred_tool_calls = resolve_and_withdraw  # type: ignore[method-assign, assignment]
