@@ -72,7 +72,7 @@ func TestPredict(t *testing.T) {
 			`rule "home-or-system" denies this call. Deletes or overwrites a disk`,
 		},
 		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, fsm.GateFate, "denies"},
-		{"a rule that asks", discard, good, fsm.GateFate, "signs approval.grant"},
+		{"a rule that asks", discard, good, fsm.GateFate, "signed approval.grant"},
 		{"a prompt approval", strings.Replace(discard, `"meta"`, `"approval":"prompt","meta"`, 1), good, fsm.GateNone, ""},
 		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, fsm.GateFate, "approval"},
 		{
