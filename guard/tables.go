@@ -15,7 +15,7 @@ import (
 //go:embed tools.go agents/agents.go internal/*/words.txt internal/programs/table/*.txt
 //go:embed internal/programs/table.go paths/agents.go paths/own.go paths/table.go
 //go:embed secret/bytes.go secret/encoded.go secret/find.go secret/gitleaks.go secret/loose.go secret/mask.go
-//go:embed secret/personal.go secret/privatekey.go secret/secret.go secret/view.go
+//go:embed secret/password.go secret/personal.go secret/privatekey.go secret/secret.go secret/view.go
 var tables embed.FS
 
 // TablesDigest returns 12 hexadecimal digits that change with any edit to the guard's tables or secret patterns.
