@@ -134,10 +134,8 @@ func (e *Evaluator) prepareDisclosure(about *subject, signed []effect.Effect, ne
 func findInputObstacle(about *subject, text string, needed bool) string {
 	_, isAboutMemories := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
 	switch {
-	case !needed && len(text) <= RecordedBytesMax && secret.FindPassword(text) != "":
-		return ObstacleSecret
 	case !needed:
-		return FindObstacle(text, RecordedBytesMax, isAboutMemories)
+		return FindUnmaskedObstacle(about.Args, isAboutMemories)
 	case isAboutMemories:
 		// The masked text may still name the command, but no longer has the memory.
 		return findSizeOrSecretObstacle(text, attachment.TextBytesMax)
@@ -258,6 +256,24 @@ func FindObstacle(text string, bytesMax int, private bool) string {
 		return obstacleMemory
 	}
 	return findSizeOrSecretObstacle(text, bytesMax)
+}
+
+// FindUnmaskedObstacle is [FindObstacle] for an input or an output that is recorded as it is. It also finds passwords.
+func FindUnmaskedObstacle(value pci.Value, private bool) string {
+	text := value.Canonical()
+	obstacle := FindObstacle(text, RecordedBytesMax, private)
+	if obstacle == "" && secret.MentionsPassword(text) && (secret.FindPassword(text) != "" || quotesPassword(value)) {
+		return ObstacleSecret
+	}
+	return obstacle
+}
+
+// quotesPassword reports whether a string in a value is JSON with a password. MCP tools return their JSON that way.
+func quotesPassword(value pci.Value) bool {
+	inField := func(field pci.Field) bool { return quotesPassword(field.Value) }
+	return secret.FindPassword(value.String()) != "" ||
+		slices.ContainsFunc(value.Elems(), quotesPassword) ||
+		slices.ContainsFunc(value.Fields(), inField)
 }
 
 // findSizeOrSecretObstacle is [FindObstacle] without the check for memories.

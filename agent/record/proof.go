@@ -45,7 +45,7 @@ func newFullText(active *settings.Settings, text []byte, private bool) Text {
 		return result
 	}
 
-	result.Obstacle = policy.FindObstacle(value.Canonical(), policy.RecordedBytesMax, private)
+	result.Obstacle = policy.FindUnmaskedObstacle(value, private)
 	if result.Obstacle == "" {
 		result.Full = value.Canonical()
 	}

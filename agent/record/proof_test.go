@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/policy"
@@ -35,6 +36,35 @@ func filesWith(t *testing.T, dir, word string) (found []string) {
 		t.Fatal(err)
 	}
 	return found
+}
+
+func TestOutputOfDisclosedCall_IsWithheldIfItHasAPassword(t *testing.T) {
+	for output, kept := range map[string]bool{
+		`{"id":"quokka","card_token":"tok_1"}`:                           true,
+		`{"id":"quokka","password":"..."}`:                               true,
+		`"quokka must reset the password"`:                               true,
+		`{"id":"re_1","password":"quokka"}`:                              false,
+		`[{"account":{"walletPassphrase":"quokka"}}]`:                    false,
+		`"{\"password\": \"quokka\"}"`:                                   false,
+		`{"content":[{"type":"text","text":"{\"passwd\":\"quokka\"}"}]}`: false,
+	} {
+		for _, record := range []string{settings.RecordDigest, settings.RecordFull} {
+			t.Run(record+" "+output, func(t *testing.T) {
+				h := governtest.NewOfflineHome(t)
+				rules := settings.DefaultPolicy()
+				rules.Region, rules.Disclose = "eu", []effect.Match{{Tool: []string{"Bash"}}}
+				check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), rules, false))
+				check.NoError(t, h.Configure(func(c *settings.Config) { c.Record = record }))
+				call := governtest.ShellCall(t, "1", "touch account")
+
+				check.Equal(t, h.Before(t.Context(), call).Verdict, effect.Allow)
+				check.NoError(t, h.After(t.Context(), call, govern.Result{Output: []byte(output)}))
+				if found := filesWith(t, h.Dir, "quokka"); (len(found) > 0) != kept {
+					t.Errorf("the output is in %v, want it kept: %v", found, kept)
+				}
+			})
+		}
+	}
 }
 
 // TestFullRecord_OmitsMemoryInToolCall has no region, so the outbox keeps all records.
