@@ -3,7 +3,6 @@ package policy
 import (
 	"crypto/rand"
 	"encoding/json"
-	"regexp"
 	"slices"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -167,18 +166,6 @@ func isExactPayment(text string, effects []effect.Effect) bool {
 	return effect.MovesMoney(effects) && findSizeOrSecretObstacle(text, attachment.TextBytesMax) == ""
 }
 
-// passwordNames are the credentials that a payment hides. [secret.IsCredentialName] would also hide what identifies the
-// payment, such as "card_token", "authorization" or "pin_code".
-const passwordNames = `(?:password|passphrase|passcode|passwd|pwd|cv[vc]2?)`
-
-// passwordField matches a JSON member such as "user_password" with a string that is not empty. A number needs the
-// exact name, because it may be an amount. It cannot match inside a string, where quotes are escaped.
-var passwordField = regexp.MustCompile(`(?i)(` + passwordNames + `"\s*:\s*)"(?:[^"\\]|\\.)+"|` +
-	`("` + passwordNames + `"\s*:\s*)\d[\d.e+-]*`)
-
-// maskPasswords replaces each password with an ellipsis, and changes nothing else in the JSON.
-func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`)) }
-
 // MaskInput returns the JSON of a tool's input without secrets and the words of memories.
 func MaskInput(tool string, input pci.Value, effects []effect.Effect) []byte {
 	if text := input.Canonical(); isExactPayment(text, effects) {
@@ -262,18 +249,10 @@ func FindObstacle(text string, bytesMax int, private bool) string {
 func FindUnmaskedObstacle(value pci.Value, private bool) string {
 	text := value.Canonical()
 	obstacle := FindObstacle(text, RecordedBytesMax, private)
-	if obstacle == "" && secret.MentionsPassword(text) && (secret.FindPassword(text) != "" || quotesPassword(value)) {
+	if obstacle == "" && hasPassword(text) {
 		return ObstacleSecret
 	}
 	return obstacle
-}
-
-// quotesPassword reports whether a string in a value is JSON with a password. MCP tools return their JSON that way.
-func quotesPassword(value pci.Value) bool {
-	inField := func(field pci.Field) bool { return quotesPassword(field.Value) }
-	return secret.FindPassword(value.String()) != "" ||
-		slices.ContainsFunc(value.Elems(), quotesPassword) ||
-		slices.ContainsFunc(value.Fields(), inField)
 }
 
 // findSizeOrSecretObstacle is [FindObstacle] without the check for memories.

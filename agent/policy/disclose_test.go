@@ -180,7 +180,11 @@ func TestEvaluator_FullRecordOmitsPassword(t *testing.T) {
 	policy.Tools = effect.Declarations{"log_in": {Does: "reads"}}
 	attended := Environment{Who: &effect.Who{}}
 
-	for input, want := range map[string]string{`{"user":"ada"}`: `{"user":"ada"}`, `{"password":"hunter2"}`: ""} {
+	for input, want := range map[string]string{
+		`{"user":"ada"}`:                        `{"user":"ada"}`,
+		`{"password":"hunter2"}`:                "",
+		`{"body":"{\"password\":\"hunter2\"}"}`: "",
+	} {
 		if got := simulate(policy, attended, "log_in", input).Sent.Input; got != want {
 			t.Errorf("%s is sent as %q, want %q", input, got, want)
 		}

@@ -39,6 +39,10 @@ func NewText(active *settings.Settings, text []byte, private bool) Text {
 // its digest and the obstacle.
 func newFullText(active *settings.Settings, text []byte, private bool) Text {
 	result := Text{Digest: active.SaltedDigest(text)}
+	if len(text) == 0 { // the tool returned nothing
+		return result
+	}
+
 	value, err := pci.Parse(text, pci.Limits{BytesMax: policy.RecordedBytesMax, DepthMax: redact.InputDepthMax})
 	if err != nil {
 		result.Obstacle = policy.ObstacleSize
@@ -66,6 +70,13 @@ func DigestRecordNote(obstacle string) string {
 		return settings.RecordDigest
 	}
 	return settings.RecordDigest + ", because the text " + obstacle
+}
+
+// NoteOutputObstacle adds to meta.record why an output is not sent. obstacle may be "".
+func NoteOutputObstacle(meta *wire.CallMeta, obstacle string) {
+	if obstacle != "" {
+		meta.Record = strings.TrimPrefix(meta.Record+"; output: "+DigestRecordNote(obstacle), "; ")
+	}
 }
 
 // inputDigest returns a keyed digest of a call's input, by which a result is matched with the input that was evaluated.
@@ -272,9 +283,7 @@ func (p *Pending) resultStep(logged *store.LogLine, output Text) store.Step {
 	data.Meta.Wasted = logged.Wasted
 	data.Meta.InputChanged = p.InputChanged
 	data.Meta.Output = output.addTo(data)
-	if output.Obstacle != "" {
-		data.Meta.Record = strings.TrimPrefix(data.Meta.Record+"; output: "+DigestRecordNote(output.Obstacle), "; ")
-	}
+	NoteOutputObstacle(&data.Meta, output.Obstacle)
 	return data.Step()
 }
 

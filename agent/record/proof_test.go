@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/agent/internal/governtest"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
@@ -43,18 +44,28 @@ func TestOutputOfDisclosedCall_IsWithheldIfItHasAPassword(t *testing.T) {
 		`{"id":"quokka","card_token":"tok_1"}`:                           true,
 		`{"id":"quokka","password":"..."}`:                               true,
 		`"quokka must reset the password"`:                               true,
+		`{"id":"quokka","has_password":1,"PWD":"/home/ada"}`:             true,
+		`"{\"id\": \"quokka\", \"password\": \"\\u2026\"}"`:              true,
+		`{"id":"quokka","password":{"type":"string"}}`:                   true,
+		`{"id":"quokka","password":482913}`:                              false,
+		`{"id":"quokka","cvc":"737"}`:                                    false,
+		`{"pwd":"quokka"}`:                                               false,
+		`{"password":"'quokka"}`:                                         false,
+		`"RuntimeError: {\"password\": \"quokka\"}"`:                     false,
+		`"RuntimeError: {'password': 'quokka'}"`:                         false,
+		`"{\"text\":\"{\\\"password\\\":\\\"quokka\\\"}\"}"`:             false,
 		`{"id":"re_1","password":"quokka"}`:                              false,
 		`[{"account":{"walletPassphrase":"quokka"}}]`:                    false,
 		`"{\"password\": \"quokka\"}"`:                                   false,
 		`{"content":[{"type":"text","text":"{\"passwd\":\"quokka\"}"}]}`: false,
 	} {
-		for _, record := range []string{settings.RecordDigest, settings.RecordFull} {
-			t.Run(record+" "+output, func(t *testing.T) {
+		for _, form := range []string{settings.RecordDigest, settings.RecordFull} {
+			t.Run(form+" "+output, func(t *testing.T) {
 				h := governtest.NewOfflineHome(t)
 				rules := settings.DefaultPolicy()
 				rules.Region, rules.Disclose = "eu", []effect.Match{{Tool: []string{"Bash"}}}
 				check.NoError(t, homefile.WriteJSON(h.Path(settings.FilePolicy), rules, false))
-				check.NoError(t, h.Configure(func(c *settings.Config) { c.Record = record }))
+				check.NoError(t, h.Configure(func(c *settings.Config) { c.Record = form }))
 				call := governtest.ShellCall(t, "1", "touch account")
 
 				check.Equal(t, h.Before(t.Context(), call).Verdict, effect.Allow)
@@ -65,6 +76,12 @@ func TestOutputOfDisclosedCall_IsWithheldIfItHasAPassword(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestNewText_NoOutputIsNotTooLarge(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	check.NoError(t, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+	check.Equal(t, record.NewText(h.Settings, nil, false).Obstacle, "")
 }
 
 // TestFullRecord_OmitsMemoryInToolCall has no region, so the outbox keeps all records.
@@ -154,5 +171,18 @@ func TestFullRecord_OmitsMemoryInModelCall(t *testing.T) {
 		if found := filesWith(t, h.Dir, "quokka"); (len(found) > 0) != kept {
 			t.Errorf("after the request %s, the word is in %v, want it kept: %v", request, found, kept)
 		}
+	}
+}
+
+func TestFullRecord_SaysWhyModelResponseIsWithheld(t *testing.T) {
+	h := governtest.NewOfflineHome(t)
+	check.NoError(t, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+	ticket := governtest.MustAllowModelCall(t, h, governtest.ModelRequest("s"))
+
+	response := modelcall.Response{Body: []byte(`{"arguments":"{\"password\":\"quokka\"}"}`)}
+	check.NoError(t, h.Meter.After(t.Context(), ticket, response))
+	check.Equal(t, len(filesWith(t, h.Dir, "quokka")), 0)
+	if len(filesWith(t, h.Dir, "output: digest, because the text contains a secret")) == 0 {
+		t.Error("the record doesn't say why it lacks the response")
 	}
 }

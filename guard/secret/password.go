@@ -10,7 +10,7 @@ import (
 var (
 	// passwordWords end the name of a member that holds a password. "pwd" may be the working directory.
 	passwordWords = []string{"password", "passphrase", "passwd"}
-	// notPasswords are placeholders, and the values of a flag such as "reset_password".
+	// notPasswords are common masks, and the values that a flag such as "reset_password" can have.
 	notPasswords = []string{"true", "false", "yes", "no", "[redacted]", "<redacted>"}
 )
 
@@ -19,8 +19,8 @@ func MentionsPassword(text string) bool {
 	return strings.Contains(text, "pass") || strings.Contains(text, "Pass") || strings.Contains(text, "PASS")
 }
 
-// FindPassword returns the name of a member of a JSON text, such as "db_password", whose string is almost certainly a
-// password. It returns "" if there is none, as is always the case after [MaskValue].
+// FindPassword searches a JSON text for a member that almost certainly holds a password, such as "db_password". It
+// returns the member's name, or "" if there is none. It finds nothing in a result of [MaskValue].
 func FindPassword(text string) string {
 	var value any
 	if !MentionsPassword(text) || json.Unmarshal([]byte(text), &value) != nil {
@@ -32,7 +32,7 @@ func FindPassword(text string) string {
 func findPasswordUnder(name string, value any) string {
 	switch value := value.(type) {
 	case string:
-		if namesPassword(name) && !isPasswordPlaceholder(value) {
+		if namesPassword(name) && !IsPasswordPlaceholder(value) {
 			return name
 		}
 	case []any:
@@ -56,7 +56,8 @@ func namesPassword(name string) bool {
 	return slices.ContainsFunc(passwordWords, endsName) && IsCredentialName(name)
 }
 
-func isPasswordPlaceholder(text string) bool {
+// IsPasswordPlaceholder reports whether the value of a password field is empty, a mask, a variable or a flag.
+func IsPasswordPlaceholder(text string) bool {
 	return strings.Contains(text, hidden) || strings.Trim(text, ".*") == "" || variable().MatchString(text) ||
 		slices.Contains(notPasswords, strings.ToLower(text))
 }

@@ -146,6 +146,7 @@ func (o *outcome) stepData(pending *record.Pending) *outbox.StepData {
 	if data.Meta.Request != nil {
 		data.Meta.Record = settings.RecordFull
 	}
+	record.NoteOutputObstacle(&data.Meta, o.response.Obstacle)
 
 	data.Meta.Result = o.result
 	return data
