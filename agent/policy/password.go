@@ -1,11 +1,13 @@
 package policy
 
 import (
+	"bytes"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
 )
 
 // passwordWords end the names of the fields that the region's readers must not see. [secret.IsCredentialName] would
@@ -20,27 +22,66 @@ var (
 	passwordField = regexp.MustCompile(`(?i)(` + passwordNames + `"\s*:\s*)"(?:[^"\\]|\\.)+"|` +
 		`("` + passwordNames + `"\s*:\s*)\d[\d.e+-]*`)
 
-	// quotedPassword also matches inside strings, and in a Python dict. It captures a string up to its first quote or
-	// backslash, or a number that is too long for a flag.
-	quotedPassword = regexp.MustCompile(`(?i)` + passwordNames + `\\*["']\s*:\s*(?:\\*["']([^"'\\]*)|(\d{3,}))`)
+	// passwordInText matches a field of JSON, or of an object as Python prints it. It captures the name, and a string
+	// with its quotes or a number that is too long for a flag.
+	passwordInText = regexp.MustCompile(`(?i)(\w*` + passwordNames + `)(?:["']\s*:|\s*=)\s*b?` +
+		`("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|\d{3,})`)
+
+	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
-// maskPasswords replaces each password with an ellipsis, and changes nothing else in the JSON.
-func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`)) }
-
-// hasPassword reports whether canonical JSON has a field with a password. The field may be quoted in a string, as in an
-// error message or the result of an MCP tool.
-func hasPassword(text string) bool {
-	lower := strings.ToLower(text)
-	if !slices.ContainsFunc(passwordWords, func(word string) bool { return strings.Contains(lower, word) }) {
-		return false // spares most texts the slow search
+// maskPasswords replaces each password with an ellipsis, also in JSON that a string quotes. It changes no other value.
+func maskPasswords(text []byte) []byte {
+	if !mentionsPassword(text) {
+		return text
 	}
 
-	isPassword := func(match []string) bool {
-		value := match[1] + match[2]
-		isDirectory := strings.HasPrefix(strings.ToLower(match[0]), "pwd") && strings.HasPrefix(value, "/")
-		return !isDirectory && !secret.IsPasswordPlaceholder(value)
+	text = passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`))
+	return jsonString.ReplaceAllFunc(text, func(literal []byte) []byte {
+		quoted := unquote(literal)
+		if masked := maskPasswords(quoted); !bytes.Equal(masked, quoted) {
+			return pci.AppendString(nil, string(masked))
+		}
+		return literal
+	})
+}
+
+// hasPassword reports whether a text has a field with a password. The field may be quoted in a string, as in an error
+// message or the result of an MCP tool.
+func hasPassword(text []byte) bool {
+	if !mentionsPassword(text) {
+		return false
 	}
-	return secret.FindPassword(text) != "" ||
-		slices.ContainsFunc(quotedPassword.FindAllStringSubmatch(text, -1), isPassword)
+
+	inField := func(match [][]byte) bool { return isPassword(strings.ToLower(string(match[1])), string(match[2])) }
+	inString := func(literal []byte) bool { return hasPassword(unquote(literal)) }
+	return slices.ContainsFunc(passwordInText.FindAllSubmatch(text, -1), inField) ||
+		slices.ContainsFunc(jsonString.FindAll(text, -1), inString)
+}
+
+// isPassword reports whether a field that [passwordInText] matches is secret. name is in lowercase.
+func isPassword(name, literal string) bool {
+	value := strings.Trim(literal, `"'`)
+	switch {
+	case secret.IsPasswordPlaceholder(value), value == `\u2026`:
+		return false
+	case name == "pwd", name == "oldpwd": // may be the working directory
+		return !strings.HasPrefix(value, "/")
+	case name == "cvv", name == "cvc": // may be the result of a card's check, such as "M"
+		return strings.ContainsAny(value, "0123456789")
+	default:
+		return true
+	}
+}
+
+// mentionsPassword is a fast check that spares most texts the regular expressions.
+func mentionsPassword(text []byte) bool {
+	lower := bytes.ToLower(text)
+	return slices.ContainsFunc(passwordWords, func(word string) bool { return bytes.Contains(lower, []byte(word)) })
+}
+
+// unquote returns the contents of a JSON string, or nothing if it is invalid.
+func unquote(literal []byte) []byte {
+	value, _ := ParseInput(literal)
+	return []byte(value.String())
 }
