@@ -12,11 +12,11 @@ import (
 
 // passwordWords end the names of the fields that the region's readers must not see. [secret.IsCredentialName] would
 // also hide what identifies a payment, such as "card_token", "authorization" or "pin_code".
-var passwordWords = []string{"password", "passphrase", "passcode", "passwd", "pwd", "cvv", "cvv2", "cvc", "cvc2"}
+const passwordWords = "password|passphrase|passcode|passwd|pwd|cvv|cvv2|cvc|cvc2"
+
+const passwordNames = `(?:` + passwordWords + `)`
 
 var (
-	passwordNames = `(?:` + strings.Join(passwordWords, "|") + `)`
-
 	// passwordField matches a JSON member such as "user_password" with a string that is not empty. A number needs the
 	// exact name, because it may be an amount. It cannot match inside a string, where quotes are escaped.
 	passwordField = regexp.MustCompile(`(?i)(` + passwordNames + `"\s*:\s*)"(?:[^"\\]|\\.)+"|` +
@@ -77,7 +77,12 @@ func isPassword(name, literal string) bool {
 // mentionsPassword is a fast check that spares most texts the regular expressions.
 func mentionsPassword(text []byte) bool {
 	lower := bytes.ToLower(text)
-	return slices.ContainsFunc(passwordWords, func(word string) bool { return bytes.Contains(lower, []byte(word)) })
+	for word := range strings.SplitSeq(passwordWords, "|") {
+		if bytes.Contains(lower, []byte(word)) {
+			return true
+		}
+	}
+	return false
 }
 
 // unquote returns the contents of a JSON string, or nothing if it is invalid.
