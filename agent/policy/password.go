@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/pci"
 )
 
 // passwordWords end the names of the fields that the region's readers must not see. [secret.IsCredentialName] would
@@ -22,29 +21,17 @@ var (
 	passwordField = regexp.MustCompile(`(?i)(` + passwordNames + `"\s*:\s*)"(?:[^"\\]|\\.)+"|` +
 		`("` + passwordNames + `"\s*:\s*)\d[\d.e+-]*`)
 
-	// passwordInText matches a field of JSON, or of an object as Python prints it. It captures the name, and a string
-	// with its quotes or a number that is too long for a flag.
+	// passwordInText matches a field of JSON, or of an object as Python prints it. It captures the name and the
+	// value. That is a quoted string, which may be truncated, or a number that is too long for a flag.
 	passwordInText = regexp.MustCompile(`(?i)(\w*` + passwordNames + `)(?:["']\s*:|\s*=)\s*b?` +
-		`("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|\d{3,})`)
+		`("(?:[^"\\]|\\.)*(?:"|$)|'(?:[^'\\]|\\.)*(?:'|$)|\d{3,})`)
 
 	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
-// maskPasswords replaces each password with an ellipsis, also in JSON that a string quotes. It changes no other value.
-func maskPasswords(text []byte) []byte {
-	if !mentionsPassword(text) {
-		return text
-	}
-
-	text = passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`))
-	return jsonString.ReplaceAllFunc(text, func(literal []byte) []byte {
-		quoted := unquote(literal)
-		if masked := maskPasswords(quoted); !bytes.Equal(masked, quoted) {
-			return pci.AppendString(nil, string(masked))
-		}
-		return literal
-	})
-}
+// maskPasswords replaces each password with an ellipsis, and changes nothing else in the JSON. It doesn't look inside
+// strings, because a mask there could hide part of a command from the approver.
+func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`)) }
 
 // hasPassword reports whether a text has a field with a password. The field may be quoted in a string, as in an error
 // message or the result of an MCP tool.

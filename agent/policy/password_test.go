@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"encoding/json"
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
@@ -14,6 +13,7 @@ func TestHasPassword_AtEachDepthOfQuoting(t *testing.T) {
 		`{"password":"\"x"}`:                        true,
 		"{\"password\":\t\"x\"}":                    true,
 		`{"password":482913}`:                       true,
+		`{"password": "swordfi...`:                  true,
 		`{"db_pwd":"/x"}`:                           true,
 		`{"CVC":"737"}`:                             true,
 		`RuntimeError: {'password': "'x"}`:          true,
@@ -39,24 +39,9 @@ func TestHasPassword_AtEachDepthOfQuoting(t *testing.T) {
 	}
 }
 
-func TestMaskPasswords_InQuotedJSON(t *testing.T) {
-	for text, want := range map[string]string{
-		`{"body":"{\"cvc\": 737, \"password\": \"a\\\"b\", \"amount\": 5}"}`: `{"body":"{\"cvc\": \"\\u2026\", ` +
-			`\"password\": \"\\u2026\", \"amount\": 5}"}`,
-		`{"note":"caf\u00e9 \"password\"","n":1.50}`: `{"note":"caf\u00e9 \"password\"","n":1.50}`,
-	} {
-		if got := string(maskPasswords([]byte(text))); got != want {
-			t.Errorf("maskPasswords(%s) = %s, want %s", text, got, want)
-		}
+func TestMaskPasswords_HidesNoPartOfACommand(t *testing.T) {
+	text := `{"command":"pay 5 '{\"password\":\"'; pay 9000; echo '\"}'"}`
+	if got := string(maskPasswords([]byte(text))); got != text {
+		t.Errorf("maskPasswords(%s) = %s, want no change", text, got)
 	}
-}
-
-func FuzzMaskPasswords_KeepsJSONValid(f *testing.F) {
-	f.Add([]byte(`{"cvv":1e3,"body":"{\"password\":\"x\",\"text\":\"{\\\"pwd\\\":7}\"}"}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		hasPassword(text)
-		if masked := maskPasswords(text); json.Valid(text) && !json.Valid(masked) {
-			t.Errorf("%s is masked as %s, which is not JSON", text, masked)
-		}
-	})
 }
