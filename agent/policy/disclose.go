@@ -249,7 +249,7 @@ func FindObstacle(text string, bytesMax int, private bool) string {
 func FindUnmaskedObstacle(value pci.Value, private bool) string {
 	text := value.Canonical()
 	obstacle := FindObstacle(text, RecordedBytesMax, private)
-	if obstacle == "" && (hasPassword([]byte(text)) || secret.FindPassword(text) != "") {
+	if obstacle == "" && (hasPassword([]byte(text), quotingDepthMax) || secret.FindPassword(text) != "") {
 		return ObstacleSecret
 	}
 	return obstacle

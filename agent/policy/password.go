@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
 )
 
 // passwordWords end the names of the fields that the region's readers must not see. [secret.IsCredentialName] would
@@ -14,6 +16,9 @@ import (
 const passwordWords = "password|passphrase|passcode|passwd|pwd|cvv|cvv2|cvc|cvc2"
 
 const passwordNames = `(?:` + passwordWords + `)`
+
+// quotingDepthMax limits the search of JSON in strings, because each level reads the text again.
+const quotingDepthMax = 4
 
 var (
 	// passwordField matches a JSON member such as "user_password" with a string that is not empty. A number needs the
@@ -26,22 +31,55 @@ var (
 	passwordInText = regexp.MustCompile(`(?i)(\w*` + passwordNames + `)(?:["']\s*:|\s*=)\s*b?` +
 		`("(?:[^"\\]|\\.)*(?:"|$)|'(?:[^'\\]|\\.)*(?:'|$)|\d{3,})`)
 
-	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// jsonString matches a string, and the colon after it if it is a member's name.
+	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"(?:\s*:)?`)
 )
 
-// maskPasswords replaces each password with an ellipsis, and changes nothing else in the JSON. It doesn't look inside
-// strings, because a mask there could hide part of a command from the approver.
-func maskPasswords(text []byte) []byte { return passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`)) }
+// maskPasswords replaces each password in JSON with an ellipsis. It also masks in a string that is entirely JSON, such
+// as the body of a request. It leaves other strings whole, because a mask could hide part of a command or a batch.
+func maskPasswords(text []byte) []byte {
+	return maskInStrings(passwordField.ReplaceAll(text, []byte(`$1$2"\u2026"`)), quotingDepthMax)
+}
+
+// maskInStrings masks the JSON documents that are string values in text, up to depth levels of quoting.
+func maskInStrings(text []byte, depth int) []byte {
+	if depth == 0 || !mentionsPassword(text) {
+		return text
+	}
+
+	return jsonString.ReplaceAllFunc(text, func(literal []byte) []byte {
+		document := unquote(literal) // empty for a member's name, which has its colon
+		if _, err := ParseInput(document); err != nil {
+			return literal
+		}
+
+		masked := maskInStrings(passwordField.ReplaceAllFunc(document, maskWithNotice), depth-1)
+		if bytes.Equal(masked, document) {
+			return literal
+		}
+		return pci.AppendString(nil, string(masked))
+	})
+}
+
+// maskWithNotice masks a match of [passwordField], and says so, because the tool may read the string as something other
+// than JSON.
+func maskWithNotice(field []byte) []byte {
+	name := passwordField.ReplaceAll(field, []byte(`$1$2`))
+	return pci.AppendString(name, "…"+redact.HiddenNotice(len(field)-len(name)))
+}
 
 // hasPassword reports whether a text has a field with a password. The field may be quoted in a string, as in an error
-// message or the result of an MCP tool.
-func hasPassword(text []byte) bool {
+// message or the result of an MCP tool. Past depth levels of quoting, any mention of a password counts.
+func hasPassword(text []byte, depth int) bool {
 	if !mentionsPassword(text) {
 		return false
 	}
+	if depth < 0 {
+		return true
+	}
 
 	inField := func(match [][]byte) bool { return isPassword(strings.ToLower(string(match[1])), string(match[2])) }
-	inString := func(literal []byte) bool { return hasPassword(unquote(literal)) }
+	inString := func(literal []byte) bool { return hasPassword(unquote(literal), depth-1) }
 	return slices.ContainsFunc(passwordInText.FindAllSubmatch(text, -1), inField) ||
 		slices.ContainsFunc(jsonString.FindAll(text, -1), inString)
 }
@@ -72,7 +110,7 @@ func mentionsPassword(text []byte) bool {
 	return false
 }
 
-// unquote returns the contents of a JSON string, or nothing if it is invalid.
+// unquote returns the contents of a JSON string. The result is empty for any other text.
 func unquote(literal []byte) []byte {
 	value, _ := ParseInput(literal)
 	return []byte(value.String())

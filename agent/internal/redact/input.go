@@ -114,7 +114,7 @@ func restoreNumbers(masked, exact any, namedSecret, keepsIDs bool) any {
 			return exact
 		}
 		if shown, _ := masked.(string); shown != exact && !namedSecret {
-			return shown + hiddenNotice(len(exact)-len(shown))
+			return shown + HiddenNotice(len(exact)-len(shown))
 		}
 	case []any:
 		list, _ := masked.([]any)
@@ -133,8 +133,8 @@ func restoreNumbers(masked, exact any, namedSecret, keepsIDs bool) any {
 	return masked
 }
 
-// hiddenNotice rounds the number of bytes up, because it may be the length of a password.
-func hiddenNotice(size int) string {
+// HiddenNotice tells an approver that a text is masked. It rounds the size up, because it may be a password's length.
+func HiddenNotice(size int) string {
 	const step = 32
 	return fmt.Sprintf(" [NOT SHOWN at …: about %d bytes that look confidential. "+
 		"They are part of the call and could contain anything.]", (max(size, 0)/step+1)*step)
