@@ -53,7 +53,7 @@ func maskInStrings(text []byte, depth int) []byte {
 			return literal
 		}
 
-		masked := maskInStrings(passwordField.ReplaceAllFunc(document, maskWithNotice), depth-1)
+		masked := maskInStrings(maskWithNotice(document), depth-1)
 		if bytes.Equal(masked, document) {
 			return literal
 		}
@@ -61,11 +61,16 @@ func maskInStrings(text []byte, depth int) []byte {
 	})
 }
 
-// maskWithNotice masks a match of [passwordField], and says so, because the tool may read the string as something other
-// than JSON.
-func maskWithNotice(field []byte) []byte {
-	name := passwordField.ReplaceAll(field, []byte(`$1$2`))
-	return pci.AppendString(name, "…"+redact.HiddenNotice(len(field)-len(name)))
+// maskWithNotice masks the passwords of a quoted document. The first mask tells the approver how much is hidden in all,
+// because the tool may read the string as something other than JSON.
+func maskWithNotice(document []byte) []byte {
+	masked := passwordField.ReplaceAll(document, []byte(`$1$2"…"`))
+	if bytes.Equal(masked, document) {
+		return document
+	}
+
+	notice := redact.HiddenNotice(len(document) - len(masked))
+	return bytes.Replace(masked, []byte(`"…"`), []byte(`"…`+notice+`"`), 1)
 }
 
 // hasPassword reports whether a text has a field with a password. The field may be quoted in a string, as in an error

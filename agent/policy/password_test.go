@@ -58,7 +58,7 @@ func TestHasPassword_AssumesOnePastTheDepthLimit(t *testing.T) {
 func TestMaskPasswords_InQuotedJSON(t *testing.T) {
 	for levels := 1; levels <= quotingDepthMax; levels++ {
 		masked := maskPasswords(quote(`{"cvc": 737, "db_password": "$(a \"quokka\")", "amount": 9000}`, levels))
-		for word, want := range map[string]int{"737": 0, "quokka": 0, "9000": 1, "NOT SHOWN": 2} {
+		for word, want := range map[string]int{"737": 0, "quokka": 0, "9000": 1, "NOT SHOWN": 1} {
 			if got := bytes.Count(masked, []byte(word)); got != want {
 				t.Errorf("%s has %q %d times, want %d", masked, word, got, want)
 			}
