@@ -245,7 +245,7 @@ func FindObstacle(text string, bytesMax int, private bool) string {
 	return findSizeOrSecretObstacle(text, bytesMax)
 }
 
-// FindUnmaskedObstacle is [FindObstacle] for an input or an output that is recorded as it is. It also finds passwords.
+// FindUnmaskedObstacle is [FindObstacle] for an unmasked input or output, in which a password is an obstacle too.
 func FindUnmaskedObstacle(value pci.Value, private bool) string {
 	text := value.Canonical()
 	obstacle := FindObstacle(text, RecordedBytesMax, private)

@@ -26,12 +26,12 @@ var (
 	passwordField = regexp.MustCompile(`(?i)(` + passwordNames + `"\s*:\s*)"(?:[^"\\]|\\.)+"|` +
 		`("` + passwordNames + `"\s*:\s*)\d[\d.e+-]*`)
 
-	// passwordInText matches a field of JSON, or of an object as Python prints it. It captures the name and the
-	// value. That is a quoted string, which may be truncated, or a number that is too long for a flag.
+	// passwordInText matches a field in JSON or in a Python repr, and captures its name and value. The value is a
+	// quoted string, which may be truncated, or a number. Numbers below 100 don't match, because they may be flags.
 	passwordInText = regexp.MustCompile(`(?i)(\w*` + passwordNames + `)(?:["']\s*:|\s*=)\s*b?` +
 		`("(?:[^"\\]|\\.)*(?:"|$)|'(?:[^'\\]|\\.)*(?:'|$)|\d{3,})`)
 
-	// jsonString matches a string, and the colon after it if it is a member's name.
+	// jsonString matches a string, and the colon after it if it is an object key.
 	jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"(?:\s*:)?`)
 )
 
@@ -48,7 +48,7 @@ func maskInStrings(text []byte, depth int) []byte {
 	}
 
 	return jsonString.ReplaceAllFunc(text, func(literal []byte) []byte {
-		document := unquote(literal) // empty for a member's name, which has its colon
+		document := unquote(literal) // empty for an object key, because its match includes the colon
 		if _, err := ParseInput(document); err != nil {
 			return literal
 		}
@@ -61,8 +61,8 @@ func maskInStrings(text []byte, depth int) []byte {
 	})
 }
 
-// maskWithNotice masks the passwords of a quoted document. The first mask tells the approver how much is hidden in all,
-// because the tool may read the string as something other than JSON.
+// maskWithNotice masks the passwords of a quoted document. It warns the approver once, in the first mask, because a
+// tool that doesn't parse the string as JSON could execute the hidden text.
 func maskWithNotice(document []byte) []byte {
 	masked := passwordField.ReplaceAll(document, []byte(`$1$2"…"`))
 	if bytes.Equal(masked, document) {
@@ -104,7 +104,7 @@ func isPassword(name, literal string) bool {
 	}
 }
 
-// mentionsPassword is a fast check that spares most texts the regular expressions.
+// mentionsPassword is a fast prefilter for the regular expressions.
 func mentionsPassword(text []byte) bool {
 	lower := bytes.ToLower(text)
 	for word := range strings.SplitSeq(passwordWords, "|") {
